@@ -19,7 +19,9 @@ pub async fn check_cluster(name: &str, client: &Client) -> bool {
     let admin = client.admin();
     let search = async {
         for broker in admin.describe_cluster().await.ok()?.brokers {
-            if let Ok(Some(config)) = admin.broker_setting(broker.id, "logd.debug.build").await
+            if let Ok(Some(config)) = admin
+                .describe_broker_config(broker.id, "logd.debug.build")
+                .await
                 && config.value.as_deref() == Some("true")
             {
                 return Some(broker.id);

@@ -21,7 +21,7 @@ mod tests;
 use crate::commit_queue::Staged;
 use crate::engine::Engine;
 use crate::log::inner::LogInner;
-use crate::log::state::{State, TailEntry};
+use crate::log::state::{LogState, TailEntry};
 use crate::scheduler::window::WriteWindow;
 use crate::vfs::is_shortage;
 use backlog::Route;
@@ -33,35 +33,38 @@ use std::sync::atomic::Ordering;
 
 /// Queues an append of `bytes` of payload: for the next group, or in the backlog if its log is heavy or it may become
 /// part of an extent.
-pub(crate) fn enqueue(log: &Arc<LogInner>, state: &mut State, staged: Vec<Staged>, bytes: u64) {
+pub(crate) fn enqueue(log: &Arc<LogInner>, state: &mut LogState, staged: Vec<Staged>, bytes: u64) {
     let engine = &log.engine;
     let is_idle = is_durable(engine, state);
-    let is_large = state.backlog.count_bytes(bytes, is_idle) >= engine.options.placed_bytes_min;
-    if state.backlog.is_empty() && !(is_large && engine.places()) && !log.is_heavy() {
+    let is_large = state.backlog.count_bytes(bytes, is_idle) >= engine.options.bypass_bytes_min;
+    if state.backlog.is_empty() && !(is_large && engine.is_bypass_enabled()) && !log.is_heavy() {
         return state.set_last_op(engine.queue.push(staged));
     }
     state.unsaved = true;
     let staged = staged.into_iter().map(|one| one.with_log(()));
     state.backlog.push_append(staged, bytes);
-    if !std::mem::replace(&mut state.backlog.is_listed, true) {
-        call_committer(log, state);
+    if !std::mem::replace(&mut state.backlog.is_queued, true) {
+        notify_committer(log, state);
     }
 }
 
 /// On a disk that has failed or closed, the backlog goes to the commit queue instead, which fails it.
-fn list(log: &Arc<LogInner>, state: &mut State, is_ready: bool) {
+fn push_to_bypass_queue(log: &Arc<LogInner>, state: &mut LogState, is_ready: bool) {
     if !log.engine.bypass.push(log, is_ready) {
         log.release_backlog(state);
     }
 }
 
-fn call_committer(log: &Arc<LogInner>, state: &mut State) {
-    list(log, state, false);
-    log.engine.bypass.has_news.store(true, Ordering::Release);
+fn notify_committer(log: &Arc<LogInner>, state: &mut LogState) {
+    push_to_bypass_queue(log, state, false);
+    log.engine
+        .bypass
+        .has_new_waiter
+        .store(true, Ordering::Release);
     log.engine.queue.wake();
 }
 
-fn is_durable(engine: &Engine, state: &State) -> bool {
+fn is_durable(engine: &Engine, state: &LogState) -> bool {
     state.last_op <= engine.wal.durable_op()
 }
 
@@ -78,15 +81,15 @@ pub(crate) fn dispatch(engine: &Engine, may_bypass: bool, window: WriteWindow) {
         let (share, mut taken) = (quota.div_ceil(waiting.len() - at), 0);
         loop {
             let (count, is_extent) = match state.backlog.route(&engine.options, window) {
-                None => break state.backlog.is_listed = false,
+                None => break state.backlog.is_queued = false,
                 Some(Route::Extent(_)) if may_bypass => {
                     let is_ready = is_durable(engine, &state);
-                    break list(log, &mut state, is_ready);
+                    break push_to_bypass_queue(log, &mut state, is_ready);
                 }
-                Some(Route::Wal(count)) if may_bypass && lingers(log, &mut state, count) => {
-                    break list(log, &mut state, false);
+                Some(Route::Wal(count)) if may_bypass && should_linger(log, &mut state, count) => {
+                    break push_to_bypass_queue(log, &mut state, false);
                 }
-                Some(_) if share == 0 => break list(log, &mut state, false),
+                Some(_) if share == 0 => break push_to_bypass_queue(log, &mut state, false),
                 Some(_) if taken >= share => break served.push(log),
                 Some(Route::Extent(count)) => (count, true),
                 Some(Route::Wal(count)) => (count, false),
@@ -95,23 +98,23 @@ pub(crate) fn dispatch(engine: &Engine, may_bypass: bool, window: WriteWindow) {
             log.release(&mut state, count);
             taken += bytes;
             // This makes the disk busy, so the rest is decided after the group.
-            if is_extent && engine.places() {
+            if is_extent && engine.is_bypass_enabled() {
                 break served.push(log);
             }
         }
         quota = quota.saturating_sub(taken);
     }
     for log in served {
-        list(log, &mut log.state.lock(), false);
+        push_to_bypass_queue(log, &mut log.state.lock(), false);
     }
 }
 
 /// While extents keep the device busy, a heavy log's short backlog waits, so that it may be written once instead of twice.
-fn lingers(log: &LogInner, state: &mut State, count: usize) -> bool {
+fn should_linger(log: &LogInner, state: &mut LogState, count: usize) -> bool {
     let engine = &log.engine;
     log.is_heavy()
         && engine.bypass.active_extents() > 0
-        && state.backlog.lingers(count, engine.scheduler.now())
+        && state.backlog.should_linger(count, engine.scheduler.now())
 }
 
 /// Writes the next extent that is ready, once the window admits it, and returns its size.
@@ -153,16 +156,17 @@ fn begin_write(log: &LogInner) -> Option<Extent> {
 /// Those of writes and syncs, which are final.
 fn write_extent(extent: &Extent, log: &LogInner) -> io::Result<bool> {
     // No files are created while a deleted log's files move to the trash.
-    let _making = (!extent.segment.is_listed()).then(|| log.engine.making.lock());
+    let _file_creation =
+        (!extent.segment.are_names_synced()).then(|| log.engine.file_creation.lock());
     let uncopied = |stored| uncopied_payloads(extent, log, stored);
     match extent
         .segment
-        .place(&extent.payloads, &extent.last, uncopied)
+        .write_extent(&extent.payloads, &extent.last, uncopied)
     {
         // If another process has removed the files, the copier notices it and fences the log.
         Err(e) if is_shortage(&e) || e.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(e) if e.kind() == io::ErrorKind::Unsupported => {
-            log.engine.stop_placing();
+            log.engine.disable_bypass();
             Ok(false)
         }
         outcome => outcome,
@@ -174,16 +178,20 @@ fn uncopied_payloads(extent: &Extent, log: &LogInner, stored: u64) -> Option<Vec
     let state = log.state.lock();
     let (mut end, mut payloads) = (stored, Vec::new());
     let is_missing = |t: &&TailEntry| {
-        Arc::ptr_eq(&t.file, &extent.segment) && t.row.length > 0 && t.row.position >= stored
+        Arc::ptr_eq(&t.file, &extent.segment)
+            && t.index_entry.length > 0
+            && t.index_entry.position >= stored
     };
-    let first_uncopied = extent.segment.base_index + extent.segment.written_rows();
-    let cached = state.tail.partition_point(|t| t.row.index < first_uncopied);
+    let first_uncopied = extent.segment.base_index + extent.segment.written_entries();
+    let cached = state
+        .tail
+        .partition_point(|t| t.index_entry.index < first_uncopied);
     let missing = state.tail.range(cached..).filter(is_missing);
-    for entry in missing.take_while(|t| t.row.position < extent.start) {
-        if entry.row.position != end {
+    for entry in missing.take_while(|t| t.index_entry.position < extent.start) {
+        if entry.index_entry.position != end {
             return None;
         }
-        end = entry.row.end_position();
+        end = entry.index_entry.end_position();
         payloads.push([entry.head.clone(), entry.body.clone()]);
     }
     (end == extent.start).then_some(payloads)
@@ -200,13 +208,13 @@ fn end_write(log: &Arc<LogInner>, written: Option<(io::Result<bool>, Extent)>) {
     let mut state = log.state.lock();
     if let Some((outcome, extent)) = written.filter(|(_, e)| state.backlog.begins_with(e)) {
         if matches!(outcome, Ok(true)) {
-            state.backlog.mark_placed(&extent);
-            let placed = &engine.stats.placed_bytes;
-            placed.fetch_add(extent.bytes(), Ordering::Relaxed);
+            state.backlog.mark_bypassed(&extent);
+            let bypassed = &engine.stats.bypassed_bytes;
+            bypassed.fetch_add(extent.bytes(), Ordering::Relaxed);
         }
         log.release(&mut state, extent.operations);
     }
-    call_committer(log, &mut state);
+    notify_committer(log, &mut state);
 }
 
 /// A writer's thread.

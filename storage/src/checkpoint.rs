@@ -12,18 +12,18 @@ pub(crate) mod format;
 pub(crate) mod pacing;
 
 use crate::bypass::backlog::LastOperation;
-use crate::checkpoint::format::{MAGIC, VERSION, disk_seed, put_state, set_last_op};
+use crate::checkpoint::format::{MAGIC, VERSION, disk_seed, encode_state, set_last_op};
 use crate::checkpoint::pacing::{Pause, spread_writeback};
-use crate::codec::{Put, crc};
-use crate::engine::{Engine, Gone};
+use crate::codec::{Encoder, crc};
+use crate::engine::{Engine, WaitError};
 use crate::error::CheckpointError;
 use crate::identity::replace;
 use crate::log::inner::{LogInner, Logs};
-use crate::log::state::Captured;
+use crate::log::state::CapturedState;
 use crate::segment::SegmentFile;
 use crate::trash;
 use crate::vfs::is_shortage;
-use crate::wal::Position;
+use crate::wal::WalPosition;
 use crate::workers::Workers;
 use parking_lot::Mutex;
 use std::io;
@@ -42,12 +42,12 @@ const SPARES_MIN: usize = 4;
 /// What one checkpoint collected: the file's bytes, and the logs to mark unsaved again if it is not
 /// written.
 #[derive(Default)]
-struct Images {
+struct CheckpointImages {
     count: u32,
     bytes: Vec<u8>,
     saved: Vec<Arc<LogInner>>,
     /// Active segments that may use the WAL bypass once the checkpoint has their ids.
-    growing: Vec<Arc<SegmentFile>>,
+    active: Vec<Arc<SegmentFile>>,
     /// For each log with a backlog: where its image ends in `bytes`, and the `last_op` that belongs there.
     unnumbered: Vec<(usize, LastOperation)>,
     last_op: u64,
@@ -60,12 +60,12 @@ pub(crate) fn take(
     pause: Option<Pause<'_>>,
 ) -> Result<(), CheckpointError> {
     let engine = &workers.engine;
-    refuse_if_gone(engine)?;
+    check_running(engine)?;
     let position = engine.wal.position();
-    engine.count_placed_anew();
+    engine.reset_bypass_count();
     engine.copies.forget_idle_logs();
-    let mut images = images(logs);
-    let outcome = settle(workers, &mut images)
+    let mut images = collect_images(logs);
+    let outcome = wait_for_operations(workers, &mut images)
         .and_then(|()| sync(engine, pause))
         .and_then(|()| {
             write(engine, position, &images).map_err(|source| CheckpointError::Io {
@@ -81,15 +81,18 @@ pub(crate) fn take(
             .for_each(|log| log.state.lock().unsaved = true);
         return outcome;
     }
-    images.growing.iter().for_each(|segment| segment.name());
+    images
+        .active
+        .iter()
+        .for_each(|segment| segment.mark_recoverable());
     let budget = (engine.options.wal_budget_bytes / engine.options.wal_file_bytes) as usize;
     // Keeps as many files as were in use: the next checkpoint will need about as many, and a new
     // file must first be filled with zeros.
     let spares = engine.wal_files.used_files().max(SPARES_MIN).min(budget);
-    let remove = |path: &Path| trash::take_file(engine, path);
+    let remove = |path: &Path| trash::move_file(engine, path);
     let recycled = engine.wal_files.recycle(position.file, spares, remove);
     engine.update_wal_used();
-    engine.relieve();
+    engine.wake_capacity_waiters();
     recycled.map_err(|source| CheckpointError::Io {
         what: "recycle the write-ahead log in",
         path: engine.wal_files.folder.dir.clone(),
@@ -110,11 +113,11 @@ fn sync(engine: &Engine, pause: Option<Pause<'_>>) -> Result<(), CheckpointError
     // Otherwise the copier would dirty the segments again, and the sync would write them all at once.
     let _deferred = engine.copies.defer_short_runs();
     spread_writeback(engine, pause)?;
-    refuse_if_gone(engine)?;
+    check_running(engine)?;
     engine.sync_segments()
 }
 
-fn refuse_if_gone(engine: &Engine) -> Result<(), CheckpointError> {
+fn check_running(engine: &Engine) -> Result<(), CheckpointError> {
     match (engine.status.poison_reason(), engine.status.is_closed()) {
         (Some(reason), _) => Err(CheckpointError::Poisoned(reason)),
         (None, true) => Err(CheckpointError::Closed),
@@ -122,10 +125,10 @@ fn refuse_if_gone(engine: &Engine) -> Result<(), CheckpointError> {
     }
 }
 
-fn images(logs: &Mutex<Logs>) -> Images {
+fn collect_images(logs: &Mutex<Logs>) -> CheckpointImages {
     let logs: Vec<Arc<LogInner>> = logs.lock().values().cloned().collect();
-    let mut put = Put::default();
-    let (mut count, mut saved, mut growing) = (0, Vec::new(), Vec::new());
+    let mut encoder = Encoder::default();
+    let (mut count, mut saved, mut active) = (0, Vec::new(), Vec::new());
     let mut unnumbered = Vec::new();
     for log in logs {
         // No storage lock is held here, because the owner takes its own.
@@ -139,7 +142,7 @@ fn images(logs: &Mutex<Logs>) -> Images {
         if state.deleted.is_some() {
             continue;
         }
-        let newer = |c: &Captured| {
+        let newer = |c: &CapturedState| {
             state
                 .captured
                 .as_ref()
@@ -154,69 +157,79 @@ fn images(logs: &Mutex<Logs>) -> Images {
         {
             state.captured = Some(captured);
         }
-        put_state(&mut put, &state);
-        unnumbered.extend(state.backlog.last_operation().map(|op| (put.0.len(), op)));
+        encode_state(&mut encoder, &state);
+        unnumbered.extend(
+            state
+                .backlog
+                .last_operation()
+                .map(|op| (encoder.0.len(), op)),
+        );
         count += 1;
-        let last = state.segments.last().filter(|s| !s.file.is_named());
-        growing.extend(last.map(|s| s.file.clone()));
+        let last = state.segments.last().filter(|s| !s.file.is_recoverable());
+        active.extend(last.map(|s| s.file.clone()));
         if state.unsaved {
             state.unsaved = false;
             drop(state);
             saved.push(log);
         }
     }
-    Images {
+    CheckpointImages {
         count,
-        bytes: put.0,
+        bytes: encoder.0,
         saved,
-        growing,
+        active,
         unnumbered,
         last_op: 0,
     }
 }
 
 /// Waits until every operation in the images is numbered, durable and copied to its segment.
-fn settle(workers: &Workers, images: &mut Images) -> Result<(), CheckpointError> {
+fn wait_for_operations(
+    workers: &Workers,
+    images: &mut CheckpointImages,
+) -> Result<(), CheckpointError> {
     let engine = &workers.engine;
-    let gone = |gone| match gone {
-        Gone::Poisoned => {
+    let wait_error = |wait_error| match wait_error {
+        WaitError::Poisoned => {
             CheckpointError::Poisoned(engine.status.poison_reason().unwrap_or_default())
         }
-        Gone::Closed => CheckpointError::Closed,
-        Gone::NoSpace => CheckpointError::Stalled,
+        WaitError::Closed => CheckpointError::Closed,
+        WaitError::NoSpace => CheckpointError::Stalled,
     };
     for (end, op) in &images.unnumbered {
-        let op = workers.wait_numbered(op).map_err(gone)?;
+        let op = workers.wait_numbered(op).map_err(wait_error)?;
         set_last_op(&mut images.bytes[..*end], op);
     }
-    refuse_if_gone(engine)?;
+    check_running(engine)?;
     images.last_op = engine.queue.last_op();
-    workers.wait_durable(images.last_op).map_err(gone)?;
+    workers.wait_durable(images.last_op).map_err(wait_error)?;
     // The committer queues a group's copies before it releases its lock.
     drop(workers.committer.lock());
-    workers.wait_copied(&engine.copies.mark()).map_err(gone)
+    workers
+        .wait_copied(&engine.copies.push_barrier())
+        .map_err(wait_error)
 }
 
 /// Records that a new disk holds nothing. Files may be created before the first operation, and
 /// without a checkpoint they would look like the remains of lost logs.
 pub(crate) fn write_first(engine: &Engine) -> io::Result<()> {
     let position = engine.wal.position();
-    write(engine, position, &Images::default())
+    write(engine, position, &CheckpointImages::default())
 }
 
-fn write(engine: &Engine, position: Position, images: &Images) -> io::Result<()> {
-    let mut put = Put::default();
-    put.0.extend_from_slice(&MAGIC);
-    put.u32(VERSION);
-    put.u64(position.sequence);
-    put.u64(position.file);
-    put.u64(position.at);
-    put.u64(images.last_op);
-    put.u32(images.count);
-    put.0.extend_from_slice(&images.bytes);
-    let sum = crc(disk_seed(engine.identity.id), &put.0);
-    put.u32(sum);
-    replace(&engine.fs, &engine.root, FILE, &put.0).inspect_err(|source| {
+fn write(engine: &Engine, position: WalPosition, images: &CheckpointImages) -> io::Result<()> {
+    let mut encoder = Encoder::default();
+    encoder.0.extend_from_slice(&MAGIC);
+    encoder.u32(VERSION);
+    encoder.u64(position.sequence);
+    encoder.u64(position.file);
+    encoder.u64(position.at);
+    encoder.u64(images.last_op);
+    encoder.u32(images.count);
+    encoder.0.extend_from_slice(&images.bytes);
+    let sum = crc(disk_seed(engine.identity.id), &encoder.0);
+    encoder.u32(sum);
+    replace(&engine.fs, &engine.root, FILE, &encoder.0).inspect_err(|source| {
         if !is_shortage(source) {
             engine.poison(format!(
                 "writing the checkpoint in {}: {source}",

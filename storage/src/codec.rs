@@ -3,33 +3,33 @@
 //! Decoding never reads past the end of its input, and never allocates more than the input's
 //! length.
 
-use crate::{EntryId, Kind, LogKey};
+use crate::{EntryId, LogEntryKind, LogKey};
 use bytes::Bytes;
 
 /// Index entries and WAL descriptors store the kind as a number: 0 for data, and this bit plus its
 /// subtype for a control entry.
 const CONTROL: u16 = 0x100;
 
-pub(crate) fn kind_number(kind: Kind) -> u16 {
+pub(crate) fn encode_kind(kind: LogEntryKind) -> u16 {
     match kind {
-        Kind::Data => 0,
-        Kind::Control(n) => CONTROL | u16::from(n),
+        LogEntryKind::Data => 0,
+        LogEntryKind::Control(n) => CONTROL | u16::from(n),
     }
 }
 
-pub(crate) fn kind_of(number: u16) -> Option<Kind> {
+pub(crate) fn decode_kind(number: u16) -> Option<LogEntryKind> {
     match number {
-        0 => Some(Kind::Data),
-        n if n & !0xff == CONTROL => Some(Kind::Control(n as u8)),
+        0 => Some(LogEntryKind::Data),
+        n if n & !0xff == CONTROL => Some(LogEntryKind::Control(n as u8)),
         _ => None,
     }
 }
 
 /// Appends fields to a buffer.
 #[derive(Debug, Default)]
-pub(crate) struct Put(pub Vec<u8>);
+pub(crate) struct Encoder(pub Vec<u8>);
 
-impl Put {
+impl Encoder {
     pub fn u8(&mut self, v: u8) {
         self.0.push(v);
     }
@@ -57,23 +57,23 @@ impl Put {
         self.u32(b.len() as u32);
         self.0.extend_from_slice(b);
     }
-    pub fn option<T>(&mut self, v: Option<T>, put: impl FnOnce(&mut Self, T)) {
+    pub fn option<T>(&mut self, v: Option<T>, encode: impl FnOnce(&mut Self, T)) {
         self.u8(u8::from(v.is_some()));
         if let Some(v) = v {
-            put(self, v);
+            encode(self, v);
         }
     }
-    pub fn list<T>(&mut self, items: &[T], mut put: impl FnMut(&mut Self, &T)) {
+    pub fn list<T>(&mut self, items: &[T], mut encode: impl FnMut(&mut Self, &T)) {
         self.u32(items.len() as u32);
-        items.iter().for_each(|item| put(self, item));
+        items.iter().for_each(|item| encode(self, item));
     }
 }
 
 /// Reads fields from the remaining input. Every method returns `None` if too little is left.
 #[derive(Debug, Clone)]
-pub(crate) struct Take(pub Bytes);
+pub(crate) struct Decoder(pub Bytes);
 
-impl Take {
+impl Decoder {
     pub fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (head, _) = self.0.split_first_chunk::<N>()?;
         let head = *head;
@@ -112,19 +112,19 @@ impl Take {
         let len = self.u32()? as usize;
         (len <= self.0.len()).then(|| Bytes::copy_from_slice(&self.0.split_to(len)))
     }
-    pub fn option<T>(&mut self, take: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
+    pub fn option<T>(&mut self, decode: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
         match self.u8()? {
             0 => Some(None),
-            1 => take(self).map(Some),
+            1 => decode(self).map(Some),
             _ => None,
         }
     }
-    pub fn list<T>(&mut self, mut take: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+    pub fn list<T>(&mut self, mut decode: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let len = self.u32()? as usize;
         // The count may be corrupt, so it is not used to preallocate.
         let mut items = Vec::new();
         for _ in 0..len {
-            items.push(take(self)?);
+            items.push(decode(self)?);
         }
         Some(items)
     }

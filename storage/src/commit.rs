@@ -10,15 +10,15 @@
 
 use crate::bypass::backlog::LINGER;
 use crate::commit_queue::{CLOSED, Staged, fail};
-use crate::copy_queue::Job;
-use crate::engine::{Engine, Step};
+use crate::copy_queue::CopierJob;
+use crate::engine::{Engine, StepResult};
 use crate::health::DiskWorker;
 use crate::scheduler::window::{WRITERS_MAX, WalWrite};
-use crate::segment::Copy;
+use crate::segment::PendingCopy;
 use crate::vfs::is_shortage;
-use crate::wal::Aligned;
+use crate::wal::DirectIoBuffer;
 use crate::wal::group::{self, Operation};
-use crate::wal::writer::Wal;
+use crate::wal::writer::WalWriter;
 use crate::{DiskOptions, EntryId, Pump, bypass};
 use parking_lot::Mutex;
 use std::io;
@@ -30,13 +30,13 @@ use std::time::{Duration, Instant};
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Committer {
-    wal: Wal,
+    wal: WalWriter,
     /// No longer than `group_bytes_max`: an operation that is larger goes through it in pieces.
-    buffer: Aligned,
+    buffer: DirectIoBuffer,
     group_bytes_max: usize,
     /// A group that found no space; nothing of it was written.
     held: Option<(u64, Vec<Staged>)>,
-    pace: Pace,
+    busy: BusyDetector,
     /// Since when extents have been in flight without a group. That time counts towards the next group's.
     bypassing_since: Option<Instant>,
 }
@@ -45,45 +45,46 @@ pub(crate) struct Committer {
 /// additional sync adds no wait. A disk that syncs instantly, such as one with a battery-backed
 /// cache, always counts as busy, because syncs cost nothing there.
 #[derive(Default)]
-struct Pace {
+struct BusyDetector {
     ended: Option<Instant>,
     is_busy: bool,
 }
 
 /// A sync counts as instant if it takes less than this, plus the transfer time at the rate below.
-const AT_ONCE: Duration = Duration::from_micros(50);
-const AT_ONCE_BYTES_PER_SECOND: f64 = 1e9;
+const INSTANT_SYNC: Duration = Duration::from_micros(50);
+const INSTANT_SYNC_BYTES_PER_SECOND: f64 = 1e9;
 
-impl Pace {
+impl BusyDetector {
     /// Records the write of a group.
-    fn note(&mut self, began: Instant, ended: Instant, bytes: usize) {
+    fn record(&mut self, began: Instant, ended: Instant, bytes: usize) {
         let took = ended.saturating_duration_since(began);
         let paused = self
             .ended
             .map(|ended| began.saturating_duration_since(ended));
-        let at_once = AT_ONCE + Duration::from_secs_f64(bytes as f64 / AT_ONCE_BYTES_PER_SECOND);
-        self.is_busy = took < at_once || paused.is_some_and(|pause| pause < took);
+        let instant_max =
+            INSTANT_SYNC + Duration::from_secs_f64(bytes as f64 / INSTANT_SYNC_BYTES_PER_SECOND);
+        self.is_busy = took < instant_max || paused.is_some_and(|pause| pause < took);
         self.ended = Some(ended);
     }
 }
 
 impl Committer {
-    pub fn new(wal: Wal, options: &DiskOptions) -> Self {
+    pub fn new(wal: WalWriter, options: &DiskOptions) -> Self {
         Self {
             wal,
-            buffer: Aligned::default(),
+            buffer: DirectIoBuffer::default(),
             group_bytes_max: options.group_bytes_max(),
             held: None,
-            pace: Pace::default(),
+            busy: BusyDetector::default(),
             bypassing_since: None,
         }
     }
 
     /// Dispatches the backlogs, and writes one group if anything is queued.
-    pub fn step(&mut self, engine: &Engine) -> Step {
+    pub fn step(&mut self, engine: &Engine) -> StepResult {
         if engine.status.is_poisoned() {
-            self.abandon(&engine.status.poison_reason().unwrap_or_default());
-            return Step::Idle;
+            self.fail_held_group(&engine.status.poison_reason().unwrap_or_default());
+            return StepResult::Idle;
         }
         let dispatched = self.dispatch_backlogs(engine);
         let (first_op, staged) = match self.held.take() {
@@ -96,41 +97,41 @@ impl Committer {
         let began = self.bypassing_since.take().unwrap_or_else(Instant::now);
         let mut bytes = 0;
         for one in &staged {
-            if let Operation::Entry { row, .. } = &one.operation {
-                bytes += row.length as usize;
+            if let Operation::Entry { index_entry, .. } = &one.operation {
+                bytes += index_entry.length as usize;
             }
             // An extent that is still being written could recreate the files.
             if !one.dropped.is_empty() || matches!(one.operation, Operation::Delete) {
                 drop(one.log.extent_write.lock());
             }
         }
-        let weight: usize = staged.iter().map(|s| s.operation.weight()).sum();
-        let len = group::group_bytes(weight);
-        match self.wal.make_room(len, &engine.wal_files) {
+        let encoded_bytes: usize = staged.iter().map(|s| s.operation.encoded_bytes()).sum();
+        let len = group::group_bytes(encoded_bytes);
+        match self.wal.ensure_space(len, &engine.wal_files) {
             Ok(()) => engine.status.set_lacks_space(DiskWorker::Committer, false),
             Err(e) if is_shortage(&e) => {
                 self.held = Some((first_op, staged));
                 engine.status.set_lacks_space(DiskWorker::Committer, true);
-                return Step::NoSpace;
+                return StepResult::NoSpace;
             }
             Err(e) => {
-                self.give_up(engine, staged, &e);
-                return Step::Idle;
+                self.poison_and_fail(engine, staged, &e);
+                return StepResult::Idle;
             }
         }
         self.write(engine, first_op, staged, len);
-        self.pace.note(began, Instant::now(), bytes);
-        Step::Moved
+        self.busy.record(began, Instant::now(), bytes);
+        StepResult::Progressed
     }
 
     /// Without threads, it also writes one window of extents.
-    fn dispatch_backlogs(&mut self, engine: &Engine) -> Step {
-        let (window, mut step) = (engine.scheduler.window(), Step::Idle);
+    fn dispatch_backlogs(&mut self, engine: &Engine) -> StepResult {
+        let (window, mut step) = (engine.scheduler.window(), StepResult::Idle);
         let is_bypassing = || engine.bypass.active_extents() > 0;
         match engine.options.pump {
             Pump::Threads => {
-                let is_busy = self.pace.is_busy || is_bypassing();
-                bypass::dispatch(engine, engine.places() && is_busy, window);
+                let is_busy = self.busy.is_busy || is_bypassing();
+                bypass::dispatch(engine, engine.is_bypass_enabled() && is_busy, window);
                 if is_bypassing() {
                     self.bypassing_since.get_or_insert_with(Instant::now);
                 }
@@ -138,12 +139,12 @@ impl Committer {
             // Without a clock or threads, so that a simulation can be repeated.
             Pump::Manual => {
                 let is_busy = !self.wal.sequence.is_multiple_of(3);
-                bypass::dispatch(engine, engine.places() && is_busy, window);
+                bypass::dispatch(engine, engine.is_bypass_enabled() && is_busy, window);
                 let mut written = 0;
                 while written <= window.bytes() / 2
                     && let Some(bytes) = bypass::write_next(engine)
                 {
-                    (written, step) = (written + bytes, Step::Moved);
+                    (written, step) = (written + bytes, StepResult::Progressed);
                 }
             }
         }
@@ -157,7 +158,7 @@ impl Committer {
         let beside_bulk =
             engine.bypass.active_extents() > 0 || engine.scheduler.has_bulk_in_flight();
         let light = staged.iter().filter(|s| s.is_light_entry());
-        let light_bytes: usize = light.map(|s| s.operation.weight()).sum();
+        let light_bytes: usize = light.map(|s| s.operation.encoded_bytes()).sum();
         if light_bytes > 0 {
             engine.scheduler.begin_light_group();
         }
@@ -173,13 +174,13 @@ impl Committer {
             self.wal.write(piece)?;
             let time = began.elapsed();
             took += time;
-            if let Some(tell) = engine.on_sync.get() {
-                tell(time, piece.len() as u64);
+            if let Some(observer) = engine.on_sync.get() {
+                observer(time, piece.len() as u64);
             }
             Ok(())
         };
         if let Err(e) = group::encode(buffer, seed, sequence, first_op, operations, write) {
-            self.give_up(engine, staged, &e);
+            self.poison_and_fail(engine, staged, &e);
             return;
         }
         self.wal.end_group();
@@ -191,29 +192,31 @@ impl Committer {
             light_bytes,
             beside_bulk,
         });
-        engine.stats.synced(took, count, payload as u64, len as u64);
+        engine
+            .stats
+            .record_sync(took, count, payload as u64, len as u64);
         engine
             .wal
             .advance(self.wal.position(), first_op + count - 1);
         complete(engine, first_op, staged);
-        self.keep_ahead(engine);
+        self.wake_maintenance_if_needed(engine);
         engine.progress.notify();
     }
 
     /// Fails a group that waits for space.
-    fn abandon(&mut self, reason: &str) {
+    fn fail_held_group(&mut self, reason: &str) {
         let held = self.held.take().into_iter().flat_map(|(_, staged)| staged);
         held.for_each(|s| fail(s.done, reason));
     }
 
-    fn keep_ahead(&self, engine: &Engine) {
+    fn wake_maintenance_if_needed(&self, engine: &Engine) {
         let is_urgent = engine.update_wal_used() && engine.is_checkpoint_urgent();
-        if engine.wal_files.wants_preparing() || is_urgent || engine.has_placed_much() {
+        if engine.wal_files.needs_prepared_file() || is_urgent || engine.is_over_bypass_limit() {
             engine.maintenance.notify();
         }
     }
 
-    fn give_up(&self, engine: &Engine, staged: Vec<Staged>, e: &io::Error) {
+    fn poison_and_fail(&self, engine: &Engine, staged: Vec<Staged>, e: &io::Error) {
         let root = engine.root.display();
         let reason = format!("writing the write-ahead log in {root}: {e}");
         engine.poison(reason.clone());
@@ -224,36 +227,39 @@ impl Committer {
 /// Updates the logs' durable entries, runs the callbacks in order, and then queues the entries for
 /// the copier.
 fn complete(engine: &Engine, first_op: u64, staged: Vec<Staged>) {
-    note_durable(first_op, &staged);
+    mark_durable(first_op, &staged);
     let mut entries = Vec::with_capacity(staged.len());
     for one in staged {
         if let Some(done) = one.done {
             done(Ok(()));
         }
-        let mut removals: Vec<Job> = one.dropped.into_iter().map(Job::Drop).collect();
+        let mut removals: Vec<CopierJob> = one.dropped.into_iter().map(CopierJob::Drop).collect();
         match (one.operation, one.segment) {
             (
                 Operation::Entry {
-                    row, head, body, ..
+                    index_entry,
+                    head,
+                    body,
+                    ..
                 },
                 Some(segment),
             ) => {
                 // A control entry's payload is not stored in the segment.
-                let (head, body) = match row.length {
+                let (head, body) = match index_entry.length {
                     0 => Default::default(),
                     _ => (head, body),
                 };
                 entries.push((
                     one.log,
-                    Copy {
+                    PendingCopy {
                         segment,
-                        row,
+                        index_entry,
                         head,
                         body,
                     },
                 ));
             }
-            (Operation::Delete, _) => removals.push(Job::Trash(one.log)),
+            (Operation::Delete, _) => removals.push(CopierJob::Trash(one.log)),
             _ => {}
         }
         if !removals.is_empty() {
@@ -266,10 +272,10 @@ fn complete(engine: &Engine, first_op: u64, staged: Vec<Staged>) {
     engine.copies.push_entries(entries, &engine.budget);
 }
 
-fn note_durable(first_op: u64, staged: &[Staged]) {
+fn mark_durable(first_op: u64, staged: &[Staged]) {
     let id_of = |s: &Staged| -> Option<EntryId> {
         match &s.operation {
-            Operation::Entry { row, .. } => Some(row.id()),
+            Operation::Entry { index_entry, .. } => Some(index_entry.id()),
             _ => None,
         }
     };
@@ -288,11 +294,11 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
     std::thread::scope(|scope| {
         // Inside the scope, because only a poisoned disk ends the writers.
         let _guard = engine.poison_on_panic("committer");
-        let (mut step, mut writers) = (Step::Idle, 0);
+        let (mut step, mut writers) = (StepResult::Idle, 0);
         while !engine.status.is_closed() {
             // After a group, backlogs that waited for it can be dispatched.
-            if step == Step::Idle {
-                let has_work = || engine.bypass.has_news.load(Ordering::Acquire);
+            if step == StepResult::Idle {
+                let has_work = || engine.bypass.has_new_waiter.load(Ordering::Acquire);
                 let timeout = engine.bypass.has_unstarted().then_some(LINGER / 2);
                 engine
                     .queue
@@ -315,12 +321,12 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
             }
             match step {
                 // Nothing signals when another process frees space, so poll.
-                Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
-                Step::Idle if engine.status.is_poisoned() => return,
-                Step::Idle | Step::Moved => {}
+                StepResult::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
+                StepResult::Idle if engine.status.is_poisoned() => return,
+                StepResult::Idle | StepResult::Progressed => {}
             }
         }
-        committer.lock().abandon(CLOSED);
+        committer.lock().fail_held_group(CLOSED);
     });
 }
 
@@ -332,14 +338,14 @@ mod tests {
     fn a_disk_is_busy_without_pauses_and_when_it_takes_all_at_once() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let mut pace = Pace::default();
-        pace.note(at(0), at(3), 1_000_000);
-        assert!(!pace.is_busy, "nothing came before");
-        pace.note(at(4), at(7), 1_000_000);
-        assert!(pace.is_busy, "one after the other");
-        pace.note(at(17), at(20), 1_000_000);
-        assert!(!pace.is_busy, "with a long pause");
-        pace.note(at(100), at(101), 1_000_000);
-        assert!(pace.is_busy, "at a gigabyte a second");
+        let mut busy = BusyDetector::default();
+        busy.record(at(0), at(3), 1_000_000);
+        assert!(!busy.is_busy, "nothing came before");
+        busy.record(at(4), at(7), 1_000_000);
+        assert!(busy.is_busy, "one after the other");
+        busy.record(at(17), at(20), 1_000_000);
+        assert!(!busy.is_busy, "with a long pause");
+        busy.record(at(100), at(101), 1_000_000);
+        assert!(busy.is_busy, "at a gigabyte a second");
     }
 }

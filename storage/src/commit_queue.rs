@@ -1,6 +1,6 @@
 //! Operations that wait for a group commit, numbered in the order in which they become durable.
 
-use crate::Done;
+use crate::DoneCallback;
 use crate::locks::{Condvar, Mutex};
 use crate::log::inner::LogInner;
 use crate::staged::StagedOperation;
@@ -19,14 +19,14 @@ pub(crate) type Staged = StagedOperation<Arc<LogInner>>;
 impl Staged {
     /// Whether it is an entry of a light log, with its payload.
     pub fn is_light_entry(&self) -> bool {
-        matches!(self.operation, Operation::Entry { placed: None, .. }) && !self.log.is_heavy()
+        matches!(self.operation, Operation::Entry { bypassed: None, .. }) && !self.log.is_heavy()
     }
 }
 
 struct Queue {
     staged: VecDeque<Staged>,
     next_op: u64,
-    refuse: Option<String>,
+    failure: Option<String>,
 }
 
 pub(crate) struct CommitQueue {
@@ -40,7 +40,7 @@ impl CommitQueue {
             queue: Mutex::new(Queue {
                 staged: VecDeque::new(),
                 next_op,
-                refuse: None,
+                failure: None,
             }),
             filled: Condvar::default(),
         }
@@ -50,7 +50,7 @@ impl CommitQueue {
     /// failed meanwhile, their callbacks get the error.
     pub fn push(&self, staged: impl IntoIterator<Item = Staged>) -> u64 {
         let mut queue = self.queue.lock();
-        if let Some(reason) = queue.refuse.clone() {
+        if let Some(reason) = queue.failure.clone() {
             let last = queue.next_op;
             drop(queue);
             staged.into_iter().for_each(|s| fail(s.done, &reason));
@@ -83,11 +83,11 @@ impl CommitQueue {
     pub fn take(&self, bytes_max: usize) -> (u64, Vec<Staged>) {
         let mut queue = self.queue.lock();
         let first_op = queue.next_op - queue.staged.len() as u64;
-        let mut weight = HEADER_BYTES;
+        let mut encoded_bytes = HEADER_BYTES;
         let mut count = 0;
         for (at, one) in queue.staged.iter().enumerate() {
-            weight += one.operation.weight();
-            if count > 0 && weight > bytes_max {
+            encoded_bytes += one.operation.encoded_bytes();
+            if count > 0 && encoded_bytes > bytes_max {
                 break;
             }
             if !one.shares_group_with_next {
@@ -98,8 +98,8 @@ impl CommitQueue {
     }
 
     /// Sleeps until something is queued, `should_wake` returns true, or the timeout expires.
-    pub fn wait(&self, timeout: Option<Duration>, over: impl Fn() -> bool) {
-        let is_idle = |queue: &mut Queue| queue.staged.is_empty() && !over();
+    pub fn wait(&self, timeout: Option<Duration>, should_wake: impl Fn() -> bool) {
+        let is_idle = |queue: &mut Queue| queue.staged.is_empty() && !should_wake();
         let timeout = timeout.unwrap_or(Duration::MAX);
         drop(self.filled.wait_while(self.queue.lock(), timeout, is_idle));
     }
@@ -113,14 +113,14 @@ impl CommitQueue {
     pub fn fail_all(&self, reason: &str) {
         let waiting = {
             let mut queue = self.queue.lock();
-            queue.refuse = Some(reason.to_owned());
+            queue.failure = Some(reason.to_owned());
             std::mem::take(&mut queue.staged)
         };
         waiting.into_iter().for_each(|s| fail(s.done, reason));
     }
 }
 
-pub(crate) fn fail(done: Option<Done>, reason: &str) {
+pub(crate) fn fail(done: Option<DoneCallback>, reason: &str) {
     if let Some(done) = done {
         done(Err(io::Error::other(reason.to_owned())));
     }

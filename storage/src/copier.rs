@@ -8,10 +8,10 @@
 //! The copier also removes the files of dropped segments, because only it can be sure that nothing
 //! is being written to them.
 
-use crate::copy_queue::{Job, LogRun};
-use crate::engine::{Engine, Step};
+use crate::copy_queue::{CopierJob, LogRun};
+use crate::engine::{Engine, StepResult};
 use crate::health::DiskWorker;
-use crate::segment::{BEGIN_SYNC_BYTES, SegmentFile, Written, damage};
+use crate::segment::{SegmentFile, WRITEBACK_BYTES_MIN, WriteOutcome, damage};
 use crate::tail_cache::{RETAIN_FOR, TailCache};
 use crate::trash;
 use crate::vfs::is_shortage;
@@ -33,7 +33,7 @@ const WRITE_BYTES_MAX: usize = 512 << 10;
 #[derive(Default)]
 pub(crate) struct Copier {
     /// Jobs that found no space. They come before everything that is queued.
-    held: Vec<Job>,
+    held: Vec<CopierJob>,
     /// Absent during recovery, whose entries may lack their payloads.
     cache: Option<TailCache>,
     writeback: WritebackPacer<CopiedRange>,
@@ -86,14 +86,14 @@ impl CopiedRange {
                 ..self
             };
             // The writeback of a short range also covers the short ranges before it.
-            pacer.push(piece, BEGIN_SYNC_BYTES.max(end - start));
+            pacer.push(piece, WRITEBACK_BYTES_MIN.max(end - start));
         }
     }
 }
 
 impl Copier {
     /// A round that includes the runs which could still grow, and all its writeback.
-    pub fn step(&mut self, engine: &Engine) -> Step {
+    pub fn step(&mut self, engine: &Engine) -> StepResult {
         engine.copies.close_runs();
         let step = self.round(engine);
         let pieces = self.writeback.take_all();
@@ -116,62 +116,69 @@ impl Copier {
 
     /// Runs the queued jobs, merging the copies of each segment. A job that drops a segment runs
     /// after the copies queued before it.
-    pub fn round(&mut self, engine: &Engine) -> Step {
+    pub fn round(&mut self, engine: &Engine) -> StepResult {
         let jobs = match std::mem::take(&mut self.held) {
             held if held.is_empty() => engine.copies.take(),
             held => held,
         };
         if jobs.is_empty() || engine.status.is_poisoned() {
             self.clear_cache();
-            return Step::Idle;
+            return StepResult::Idle;
         }
         self.fit_cache(engine);
         let mut jobs = VecDeque::from(jobs);
         while !jobs.is_empty() {
-            if !self.write_all(engine, gather(&mut jobs)) {
+            if !self.write_all(engine, merge_runs(&mut jobs)) {
                 self.held.extend(jobs);
-                return self.free(engine);
+                return self.run_freeing_jobs(engine);
             }
-            if let Some(job) = jobs.pop_front().and_then(|job| finish(engine, job)) {
+            if let Some(job) = jobs.pop_front().and_then(|job| run_job(engine, job)) {
                 self.held.push(job);
                 self.held.extend(jobs);
-                return self.free(engine);
+                return self.run_freeing_jobs(engine);
             }
             if engine.status.is_poisoned() {
-                return Step::Idle;
+                return StepResult::Idle;
             }
         }
         engine.status.set_lacks_space(DiskWorker::Copier, false);
-        engine.relieve();
+        engine.wake_capacity_waiters();
         engine.progress.notify();
-        Step::Moved
+        StepResult::Progressed
     }
 
-    pub fn holds_back(&self) -> bool {
+    pub fn has_held_jobs(&self) -> bool {
         !self.held.is_empty()
     }
 
     /// On a full disk, jobs that free space go first: otherwise they would wait for the space that
     /// they free. A late copy to a dropped segment is skipped.
-    fn free(&mut self, engine: &Engine) -> Step {
+    fn run_freeing_jobs(&mut self, engine: &Engine) -> StepResult {
         let (freeing, held) = std::mem::take(&mut self.held)
             .into_iter()
-            .partition::<Vec<Job>, _>(Job::frees);
+            .partition::<Vec<CopierJob>, _>(CopierJob::frees_space);
         self.held = held;
         let queued = engine.copies.take_freeing();
         let mut moved = false;
         for job in freeing.into_iter().chain(queued) {
-            let put_off = finish(engine, job);
-            moved |= put_off.is_none();
-            let mark = self.held.iter().position(|j| matches!(j, Job::Mark(_)));
+            let deferred = run_job(engine, job);
+            moved |= deferred.is_none();
+            let mark = self
+                .held
+                .iter()
+                .position(|j| matches!(j, CopierJob::Barrier(_)));
             let at = mark.unwrap_or(self.held.len());
-            self.held.splice(at..at, put_off);
+            self.held.splice(at..at, deferred);
         }
         engine
             .status
             .set_lacks_space(DiskWorker::Copier, !self.held.is_empty());
-        engine.relieve();
-        if moved { Step::Moved } else { Step::NoSpace }
+        engine.wake_capacity_waiters();
+        if moved {
+            StepResult::Progressed
+        } else {
+            StepResult::NoSpace
+        }
     }
 
     /// False if there was no space: what is left to write is then held.
@@ -182,7 +189,7 @@ impl Copier {
                 Ok(()) => self.release(engine, &run),
                 Err(e) if is_shortage(&e) => {
                     self.held
-                        .extend([run].into_iter().chain(runs).map(Job::Copy));
+                        .extend([run].into_iter().chain(runs).map(CopierJob::Copy));
                     return false;
                 }
                 Err(e) => {
@@ -197,7 +204,7 @@ impl Copier {
     /// Moves copied entries into the cache, which gets what the uncopied ones leave of the tail budget.
     fn release(&mut self, engine: &Engine, run: &LogRun) {
         let bytes = run.payload_bytes;
-        let last_index = run.copies.last().map_or(0, |c| c.row.index);
+        let last_index = run.copies.last().map_or(0, |c| c.index_entry.index);
         match &mut self.cache {
             Some(cache) => cache.insert(&run.log, last_index, run.copies.len(), bytes),
             None => run.log.state.lock().evict(last_index),
@@ -218,7 +225,7 @@ impl Copier {
 
     /// Retries the copies that found no space, because recovery has removed files since. Later entries are cached.
     pub fn finish_recovery(&mut self, engine: &Engine) {
-        while self.holds_back() && self.step(engine).moved() {}
+        while self.has_held_jobs() && self.step(engine).made_progress() {}
         self.cache.get_or_insert_default();
     }
 
@@ -238,10 +245,10 @@ impl Copier {
 
 /// Takes runs from the front, up to the first job that is not a copy, and merges those of the same
 /// segment.
-fn gather(jobs: &mut VecDeque<Job>) -> Vec<LogRun> {
+fn merge_runs(jobs: &mut VecDeque<CopierJob>) -> Vec<LogRun> {
     let (mut runs, mut latest) = (Vec::<LogRun>::new(), HashMap::<_, usize>::new());
-    while let Some(Job::Copy(_)) = jobs.front()
-        && let Some(Job::Copy(run)) = jobs.pop_front()
+    while let Some(CopierJob::Copy(_)) = jobs.front()
+        && let Some(CopierJob::Copy(run)) = jobs.pop_front()
     {
         match latest.get(&run.segment_id()).map(|at| &mut runs[*at]) {
             Some(earlier) if earlier.payload_bytes + run.payload_bytes <= WRITE_BYTES_MAX => {
@@ -313,11 +320,11 @@ fn sync_segments(engine: &Engine) {
 
 /// Returns `None` if another process has removed the files, which fences this log but does not fail
 /// the disk.
-fn write_or_fence(segment: &Arc<SegmentFile>, run: &LogRun) -> io::Result<Option<Written>> {
+fn write_or_fence(segment: &Arc<SegmentFile>, run: &LogRun) -> io::Result<Option<WriteOutcome>> {
     match segment.write(&run.copies) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let missing = damage(&segment.log_path, 0, "the segment's files are missing");
-            segment.drop_files_later();
+            segment.mark_dropped();
             run.log.fence(&missing);
             Ok(None)
         }
@@ -340,38 +347,38 @@ fn trim(engine: &Engine, segment: &Arc<SegmentFile>) {
 }
 
 /// Does a job that is not a copy. Returns the job if there was no descriptor for it.
-fn finish(engine: &Engine, job: Job) -> Option<Job> {
+fn run_job(engine: &Engine, job: CopierJob) -> Option<CopierJob> {
     match job {
-        Job::Copy(..) => {}
-        Job::Mark(reached) => reached.store(true, Ordering::Release),
-        Job::Seal(segment) => trim(engine, &segment),
-        Job::Drop(segment) => {
-            segment.drop_files_later();
+        CopierJob::Copy(..) => {}
+        CopierJob::Barrier(reached) => reached.store(true, Ordering::Release),
+        CopierJob::Seal(segment) => trim(engine, &segment),
+        CopierJob::Drop(segment) => {
+            segment.mark_dropped();
             // The trash cannot truncate a file that is still open.
             segment.close_dropped();
-            if let Err(error) = segment.remove_with(|path| trash::take_file(engine, path)) {
+            if let Err(error) = segment.remove_with(|path| trash::move_file(engine, path)) {
                 warn!(
                     path = %segment.log_path.display(), %error,
                     "could not remove a dropped segment's files"
                 );
                 engine
                     .removals
-                    .record_failure(segment.ledger_path.clone(), error);
+                    .record_failure(segment.index_path.clone(), error);
             }
             engine
                 .removals
                 .set_deferred(segment.id, segment.is_removal_deferred());
         }
-        Job::Trash(log) => {
+        CopierJob::Trash(log) => {
             let (segments, before) = {
                 let state = log.state.lock();
                 let segments: Vec<_> = state.all_segments().map(|s| s.file.clone()).collect();
-                segments.iter().for_each(|s| s.drop_files_later());
+                segments.iter().for_each(|s| s.mark_dropped());
                 (segments, state.deleted.unwrap_or(0))
             };
             engine.dirty.forget_dropped();
             let bytes = segments.iter().map(|s| s.written_bytes()).sum();
-            let moved = trash::take(engine, log.key, before, bytes);
+            let moved = trash::move_log(engine, log.key, before, bytes);
             // After the move, so that no reader opens them again.
             segments.iter().for_each(|s| s.close_dropped());
             match moved {
@@ -380,7 +387,7 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
                     engine.dirty.add_dir(log.key);
                     engine.maintenance.notify();
                 }
-                Err(e) if is_shortage(&e) => return Some(Job::Trash(log)),
+                Err(e) if is_shortage(&e) => return Some(CopierJob::Trash(log)),
                 Err(error) => {
                     warn!(log = %log.key, %error, "could not remove a deleted log's files");
                     engine
@@ -417,19 +424,19 @@ pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
             continue;
         }
         let began = Instant::now();
-        let (step, holds_back) = {
+        let (step, has_held_jobs) = {
             let mut copier = copier.lock();
             let step = copier.round(engine);
             copier.writeback.end_round(began, Instant::now());
-            (step, copier.holds_back())
+            (step, copier.has_held_jobs())
         };
-        held = holds_back;
+        held = has_held_jobs;
         engine.stats.copier_time.add(began.elapsed());
         match step {
             // Nothing signals when another process frees space, so poll.
-            Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
-            Step::Idle if engine.status.is_poisoned() => return,
-            Step::Idle | Step::Moved => {}
+            StepResult::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
+            StepResult::Idle if engine.status.is_poisoned() => return,
+            StepResult::Idle | StepResult::Progressed => {}
         }
     }
 }
@@ -437,9 +444,9 @@ pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Gone;
+    use crate::engine::WaitError;
     use crate::vfs::{Fault, SimFs, Vfs};
-    use crate::{Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions, Pump};
+    use crate::{Disk, DiskOptions, Entry, EntryId, Log, LogEntryKind, LogKey, LogOptions, Pump};
     use std::path::Path;
 
     fn open(fs: &SimFs) -> Disk {
@@ -464,7 +471,7 @@ mod tests {
     fn append(disk: &Disk, log: &Log, index: u64) {
         let entry = Entry {
             id: EntryId { term: 1, index },
-            kind: Kind::Data,
+            kind: LogEntryKind::Data,
             base_offset: index as i64,
             records: 1,
             max_timestamp: 1,
@@ -486,11 +493,11 @@ mod tests {
         append(&disk, &busy, 1);
         append(&disk, &other, 0);
         let engine = &busy.0.engine;
-        let all = engine.copies.mark();
+        let all = engine.copies.push_barrier();
         (2..9).for_each(|index| append(&disk, &busy, index));
         // Only the busy log has preallocated space left in its segment.
         fs.inject(Fault::Space(0));
-        assert_eq!(disk.0.workers.wait_copied(&all), Err(Gone::NoSpace));
+        assert_eq!(disk.0.workers.wait_copied(&all), Err(WaitError::NoSpace));
         fs.inject(Fault::Space(1 << 30));
         assert_eq!(disk.0.workers.wait_copied(&all), Ok(()));
     }
@@ -498,22 +505,22 @@ mod tests {
     /// Otherwise the flag would never be cleared, because a disk that refuses appends gets no
     /// further copies.
     #[test]
-    fn a_disk_is_not_full_when_nothing_waits_for_room() {
+    fn a_disk_is_not_full_when_nothing_waits_for_space() {
         let disk = open(&SimFs::new(1));
         let log = log(&disk, 0);
         let engine = &log.0.engine;
         // A deletion that has just failed for lack of descriptors.
         let mut copier = Copier {
-            held: vec![Job::Trash(log.0.clone())],
+            held: vec![CopierJob::Trash(log.0.clone())],
             ..Copier::default()
         };
         engine.status.set_lacks_space(DiskWorker::Copier, true);
-        assert_eq!(copier.free(engine), Step::Moved);
+        assert_eq!(copier.run_freeing_jobs(engine), StepResult::Progressed);
         assert!(disk.space().accepting);
     }
 
     #[test]
-    fn copies_need_no_more_room_than_they_take() {
+    fn copies_need_no_more_space_than_they_use() {
         let fs = SimFs::new(1);
         let disk = open(&fs);
         let [first, other] = [0, 1].map(|partition| log(&disk, partition));

@@ -5,7 +5,7 @@ use crate::backpressure::WriteBudget;
 use crate::copy_runs::{CopyRun, OpenRuns};
 use crate::locks::{Condvar, Mutex};
 use crate::log::inner::LogInner;
-use crate::segment::{Copy, SegmentFile};
+use crate::segment::{PendingCopy, SegmentFile};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -24,43 +24,43 @@ const MEMORY_CHECKS_PER_BUDGET: usize = 16;
 
 pub(crate) type LogRun = CopyRun<Arc<LogInner>>;
 
-pub(crate) enum Job {
+pub(crate) enum CopierJob {
     Copy(LogRun),
     Seal(Arc<SegmentFile>),
     Drop(Arc<SegmentFile>),
     /// The files of a deleted log.
     Trash(Arc<LogInner>),
     /// A barrier. Its flag is set when all jobs before it are done.
-    Mark(Arc<AtomicBool>),
+    Barrier(Arc<AtomicBool>),
 }
 
-impl Job {
+impl CopierJob {
     /// Whether the job frees disk space and needs none.
-    pub fn frees(&self) -> bool {
-        !matches!(self, Job::Copy(..) | Job::Mark(_))
+    pub fn frees_space(&self) -> bool {
+        !matches!(self, CopierJob::Copy(..) | CopierJob::Barrier(_))
     }
 
     fn linger(&self) -> Duration {
         match self {
-            Job::Copy(..) => COPY_LINGER,
-            Job::Seal(_) | Job::Drop(_) | Job::Trash(_) => CLEANUP_LINGER,
-            Job::Mark(_) => Duration::ZERO,
+            CopierJob::Copy(..) => COPY_LINGER,
+            CopierJob::Seal(_) | CopierJob::Drop(_) | CopierJob::Trash(_) => CLEANUP_LINGER,
+            CopierJob::Barrier(_) => Duration::ZERO,
         }
     }
 
     /// The log whose entries must be copied first. `None` stands for all logs.
     fn log(&self) -> Option<LogKey> {
         match self {
-            Job::Copy(CopyRun { log, .. }) | Job::Trash(log) => Some(log.key),
-            Job::Seal(segment) | Job::Drop(segment) => Some(segment.key),
-            Job::Mark(_) => None,
+            CopierJob::Copy(CopyRun { log, .. }) | CopierJob::Trash(log) => Some(log.key),
+            CopierJob::Seal(segment) | CopierJob::Drop(segment) => Some(segment.key),
+            CopierJob::Barrier(_) => None,
         }
     }
 }
 
 #[derive(Default)]
 struct PendingJobs {
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<CopierJob>,
     /// When the next round starts at the latest. Meaningless without jobs.
     jobs_due: Option<Instant>,
     /// The memory of the runs that were closed since the last round began.
@@ -76,7 +76,7 @@ struct PendingJobs {
 
 impl PendingJobs {
     /// Queues a job behind the entries that it depends on.
-    fn add(&mut self, job: Job, now: Instant) {
+    fn add(&mut self, job: CopierJob, now: Instant) {
         match job.log() {
             Some(key) => {
                 let run = self.runs.close(key);
@@ -90,7 +90,7 @@ impl PendingJobs {
     fn add_runs(&mut self, runs: impl IntoIterator<Item = LogRun>, now: Instant) {
         for run in runs {
             self.closed_bytes += run.memory_bytes();
-            self.enqueue(Job::Copy(run), now);
+            self.enqueue(CopierJob::Copy(run), now);
         }
     }
 
@@ -103,7 +103,7 @@ impl PendingJobs {
         }
     }
 
-    fn enqueue(&mut self, job: Job, now: Instant) {
+    fn enqueue(&mut self, job: CopierJob, now: Instant) {
         let due = now + job.linger();
         self.jobs_due = Some(self.jobs_due().map_or(due, |before| before.min(due)));
         self.jobs.push_back(job);
@@ -168,7 +168,7 @@ impl CopyQueue {
         }
     }
 
-    pub fn push(&self, jobs: Vec<Job>) {
+    pub fn push(&self, jobs: Vec<CopierJob>) {
         if !jobs.is_empty() {
             self.update(|pending, now| jobs.into_iter().for_each(|job| pending.add(job, now)));
         }
@@ -177,7 +177,7 @@ impl CopyQueue {
     /// Adds durable entries to their runs. Open runs alone never saturate `budget`.
     pub fn push_entries(
         &self,
-        entries: impl IntoIterator<Item = (Arc<LogInner>, Copy)>,
+        entries: impl IntoIterator<Item = (Arc<LogInner>, PendingCopy)>,
         budget: &WriteBudget,
     ) {
         self.update(|pending, now| {
@@ -186,7 +186,7 @@ impl CopyQueue {
             }
             let mut closed = Vec::new();
             for (log, copy) in entries {
-                pending.unchecked_bytes += copy.row.length as usize;
+                pending.unchecked_bytes += copy.index_entry.length as usize;
                 pending.runs.add(log, copy, &mut closed);
             }
             pending.add_runs(closed, now);
@@ -222,28 +222,29 @@ impl CopyQueue {
 
     /// Starts a round at once. The flag is set when all jobs that are queued now are done; counting
     /// jobs would not tell, because a later one may be done first.
-    pub fn mark(&self) -> Arc<AtomicBool> {
+    pub fn push_barrier(&self) -> Arc<AtomicBool> {
         self.close_runs();
         // On a full disk, the previous caller's barrier may still be queued.
-        if let Some(Job::Mark(reached)) = self.pending.lock().jobs.back() {
+        if let Some(CopierJob::Barrier(reached)) = self.pending.lock().jobs.back() {
             return reached.clone();
         }
         let reached = Arc::new(AtomicBool::new(false));
-        self.push(vec![Job::Mark(reached.clone())]);
+        self.push(vec![CopierJob::Barrier(reached.clone())]);
         reached
     }
 
     /// The queued jobs that need no space, also from behind others.
-    pub fn take_freeing(&self) -> Vec<Job> {
+    pub fn take_freeing(&self) -> Vec<CopierJob> {
         let mut pending = self.pending.lock();
         let jobs = std::mem::take(&mut pending.jobs);
-        let (freeing, rest): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(Job::frees);
+        let (freeing, rest): (Vec<CopierJob>, Vec<CopierJob>) =
+            jobs.into_iter().partition(CopierJob::frees_space);
         pending.jobs = rest.into();
         freeing
     }
 
     /// The jobs of one round.
-    pub fn take(&self) -> Vec<Job> {
+    pub fn take(&self) -> Vec<CopierJob> {
         let mut pending = self.pending.lock();
         (pending.unchecked_bytes, pending.closed_bytes) = (0, 0);
         let count = pending.jobs.len().min(ROUND_JOBS_MAX);
@@ -294,7 +295,7 @@ impl CopyQueue {
 mod tests {
     use super::*;
     use crate::vfs::SimFs;
-    use crate::{Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions, Pump};
+    use crate::{Disk, DiskOptions, Entry, EntryId, Log, LogEntryKind, LogKey, LogOptions, Pump};
 
     fn open() -> (Disk, Log) {
         let options = DiskOptions {
@@ -320,7 +321,7 @@ mod tests {
         };
         let entry = Entry {
             id,
-            kind: Kind::Data,
+            kind: LogEntryKind::Data,
             base_offset,
             records: 1,
             max_timestamp: 1,
@@ -337,10 +338,10 @@ mod tests {
         let (disk, log) = open();
         let segment = log.0.engine.new_segment(log.key(), 0, 0);
         for (job, linger) in [
-            (Job::Seal(segment.clone()), CLEANUP_LINGER),
-            (Job::Drop(segment), CLEANUP_LINGER),
-            (Job::Trash(log.0.clone()), CLEANUP_LINGER),
-            (Job::Mark(Arc::default()), Duration::ZERO),
+            (CopierJob::Seal(segment.clone()), CLEANUP_LINGER),
+            (CopierJob::Drop(segment), CLEANUP_LINGER),
+            (CopierJob::Trash(log.0.clone()), CLEANUP_LINGER),
+            (CopierJob::Barrier(Arc::default()), Duration::ZERO),
         ] {
             queue_copy(&disk, &log);
             let mut pending = log.0.engine.copies.pending.lock();
@@ -348,7 +349,10 @@ mod tests {
             assert_eq!(pending.due(), Some(now + COPY_LINGER));
             pending.add(job, now);
             assert_eq!(pending.due(), Some(now + linger));
-            assert!(matches!(pending.jobs.make_contiguous(), [Job::Copy(_), _]));
+            assert!(matches!(
+                pending.jobs.make_contiguous(),
+                [CopierJob::Copy(_), _]
+            ));
             pending.jobs.clear();
         }
     }
@@ -370,6 +374,9 @@ mod tests {
         let last = queue_copy(&disk, &log);
         assert!(log.outgoing(last, 1).is_err());
         let jobs = log.0.engine.copies.take();
-        assert_eq!(jobs.iter().map(Job::linger).min(), Some(Duration::ZERO));
+        assert_eq!(
+            jobs.iter().map(CopierJob::linger).min(),
+            Some(Duration::ZERO)
+        );
     }
 }

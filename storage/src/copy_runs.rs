@@ -4,7 +4,7 @@
 //! A run holds its entries itself: truncation and purge remove entries from a log's tail that its segment still needs,
 //! because an index has no gaps.
 
-use crate::segment::Copy;
+use crate::segment::PendingCopy;
 use crate::{Entry, LogKey};
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -31,7 +31,7 @@ pub(crate) fn detach_payload(entry: &mut Entry, is_heavy: impl FnOnce() -> bool)
 /// Consecutive entries of one segment. `L` is the handle of their log.
 pub(crate) struct CopyRun<L> {
     pub log: L,
-    pub copies: Vec<Copy>,
+    pub copies: Vec<PendingCopy>,
     pub payload_bytes: usize,
 }
 
@@ -82,8 +82,8 @@ impl<L> OpenRuns<L> {
     }
 
     /// Adds an entry, and passes the runs that end with or before it to `closed`.
-    pub fn add(&mut self, log: L, copy: Copy, closed: &mut Vec<CopyRun<L>>) {
-        let (key, bytes) = (copy.segment.key, copy.row.length as usize);
+    pub fn add(&mut self, log: L, copy: PendingCopy, closed: &mut Vec<CopyRun<L>>) {
+        let (key, bytes) = (copy.segment.key, copy.index_entry.length as usize);
         let active = self.logs.entry(key).or_insert(ActiveLog {
             run: None,
             is_recent: true,

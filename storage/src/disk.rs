@@ -14,20 +14,22 @@ mod maintenance;
 mod tests;
 
 use crate::checkpoint::pacing::Pause;
-use crate::engine::{Engine, Gone};
+use crate::engine::{Engine, WaitError};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
 use crate::free_space::FreeSpaceCache;
 use crate::health::{DiskHealth, DiskWorker};
 use crate::identity::{self, DiskIdentity, StoredIdentity};
 use crate::log::Log;
 use crate::log::inner::{LogInner, Logs};
-use crate::log::state::{LogOptions, State};
+use crate::log::state::{LogOptions, LogState};
 use crate::recovery::{self, RecoveryProgress};
 use crate::stats::{DiskActivity, DiskStats};
 use crate::vfs::{Vfs, is_shortage};
 use crate::wal::group::Operation;
 use crate::workers::Workers;
-use crate::{DiskOptions, DiskTuning, LogKey, Pump, checkpoint, commit, copier, room, trash};
+use crate::{
+    DiskOptions, DiskTuning, LogKey, Pump, checkpoint, commit, copier, space_advice, trash,
+};
 use parking_lot::{Mutex, MutexGuard};
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -42,7 +44,7 @@ use tracing::{info, warn};
 
 /// A disk's free space, and whether it accepts writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Space {
+pub struct SpaceStatus {
     pub free_bytes: u64,
     pub total_bytes: u64,
     /// Whether the disk accepts new data.
@@ -61,7 +63,7 @@ pub(crate) struct DiskInner {
     logs: Mutex<Logs>,
     /// Logs whose deletion is not yet durable, with the number of that operation. Locked after
     /// `logs`.
-    leaving: Mutex<BTreeMap<LogKey, u64>>,
+    pending_deletions: Mutex<BTreeMap<LogKey, u64>>,
     /// One checkpoint at a time.
     checkpointing: Mutex<()>,
     /// The callers that wait for a checkpoint.
@@ -71,7 +73,7 @@ pub(crate) struct DiskInner {
     checkpoint_error: Mutex<Option<String>>,
     space: FreeSpaceCache,
     /// Whether the last check found space for new data, so that each change is logged once.
-    had_room: AtomicBool,
+    had_space: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
     _lock: Box<dyn Any + Send + Sync>,
 }
@@ -90,7 +92,7 @@ impl Drop for DiskInner {
     /// The directory's lock is released last, so that no write is still in flight when the next
     /// process opens it.
     fn drop(&mut self) {
-        self.engine.shut();
+        self.engine.shut_down();
         self.join_threads();
     }
 }
@@ -130,7 +132,7 @@ impl Disk {
         };
         fs.create_dir_all(root).map_err(failed("create"))?;
         let lock_file = root.join("LOCK");
-        let is_ours = fs.exists(&lock_file);
+        let had_lock_file = fs.exists(&lock_file);
         let lock = fs
             .try_lock(&lock_file)
             .map_err(|source| match source.kind() {
@@ -139,12 +141,13 @@ impl Disk {
                 },
                 _ => failed("lock")(source),
             })?;
-        let (stored, format) = identity::start(&fs, root, fresh_id(root)).inspect_err(|error| {
-            // A directory that is not logd's is left unchanged.
-            if matches!(error, OpenError::Foreign { .. }) && !is_ours {
-                drop(fs.remove_file(&lock_file));
-            }
-        })?;
+        let (stored, format) =
+            identity::start(&fs, root, random_disk_id(root)).inspect_err(|error| {
+                // A directory that is not logd's is left unchanged.
+                if matches!(error, OpenError::Foreign { .. }) && !had_lock_file {
+                    drop(fs.remove_file(&lock_file));
+                }
+            })?;
         for folder in ["wal", "logs", "trash"] {
             fs.create_dir_all(&root.join(folder))
                 .map_err(failed("create folders in"))?;
@@ -160,12 +163,12 @@ impl Disk {
             format: Mutex::new(format),
             stored_identity: Mutex::new(stored),
             logs: Mutex::new(logs),
-            leaving: Mutex::default(),
+            pending_deletions: Mutex::default(),
             checkpointing: Mutex::default(),
             checkpoint_waiters: AtomicUsize::new(0),
             checkpoint_began: Mutex::default(),
             checkpoint_error: Mutex::default(),
-            had_room: AtomicBool::new(true),
+            had_space: AtomicBool::new(true),
             threads: Mutex::default(),
             _lock: lock,
         };
@@ -187,14 +190,14 @@ impl Disk {
         let committer = move || commit::run(&workers.engine, &workers.committer);
         let workers = self.0.workers.clone();
         let copier = move || copier::run(&workers.engine, &workers.copier);
-        let keeper = self.0.engine.clone();
+        let engine = self.0.engine.clone();
         let disk = Arc::downgrade(&self.0);
         self.0.threads.lock().extend([
             spawn("logd-committer", Box::new(committer))?,
             spawn("logd-copier", Box::new(copier))?,
             spawn(
                 "logd-keeper",
-                Box::new(move || maintenance::run(&keeper, &disk)),
+                Box::new(move || maintenance::run(&engine, &disk)),
             )?,
         ]);
         Ok(())
@@ -228,8 +231,8 @@ impl Disk {
 
     /// Logs whose deletion is not durable yet, for example on a full disk. A restart would bring
     /// them back.
-    pub fn leaving(&self) -> Vec<LogKey> {
-        self.0.leaving().keys().copied().collect()
+    pub fn pending_deletions(&self) -> Vec<LogKey> {
+        self.0.pending_deletions().keys().copied().collect()
     }
 
     /// Opens a log, and creates it if needed. Nothing is written until the first append or vote.
@@ -245,7 +248,7 @@ impl Disk {
         let mut logs = self.0.logs.lock();
         let log = logs
             .entry(key)
-            .or_insert_with(|| LogInner::new(self.0.engine.clone(), State::new(key, options)))
+            .or_insert_with(|| LogInner::new(self.0.engine.clone(), LogState::new(key, options)))
             .clone();
         let mut state = log.state.lock();
         if let Some(damage) = &state.fenced {
@@ -271,7 +274,7 @@ impl Disk {
         let (log, op) = {
             let mut logs = self.0.logs.lock();
             let Some(log) = logs.get(&key).cloned() else {
-                let op = self.0.leaving().get(&key).copied();
+                let op = self.0.pending_deletions().get(&key).copied();
                 drop(logs);
                 return op.map_or(Ok(()), |op| self.0.wait_durable(op));
             };
@@ -284,7 +287,7 @@ impl Disk {
             logs.remove(&key);
             let op = state.last_op;
             drop(state);
-            self.0.leaving().insert(key, op);
+            self.0.pending_deletions().insert(key, op);
             (log, op)
         };
         // The log and its owner refer to each other.
@@ -298,33 +301,34 @@ impl Disk {
     ///
     /// # Errors
     /// If the new format cannot be recorded. The bypass then stays off.
-    pub fn write_once(&self) -> Result<(), CheckpointError> {
+    pub fn enable_wal_bypass(&self) -> Result<(), CheckpointError> {
         if !self.0.engine.reserves_space() {
             let disk = self.0.engine.root.display();
             info!(%disk, "this file system reserves no space: all is written twice");
             return Ok(());
         }
         self.0.change_format(identity::FORMAT_NEWEST)?;
-        self.0.engine.start_placing();
+        self.0.engine.enable_bypass();
         Ok(())
     }
 
-    pub fn space(&self) -> Space {
+    pub fn space(&self) -> SpaceStatus {
         let (free_bytes, total_bytes) = self.0.free_space();
         let engine = &self.0.engine;
         let poisoned = engine.status.poison_reason();
-        let room = free_bytes >= engine.options.reserve_bytes.max(1) && !engine.status.is_full();
+        let has_space =
+            free_bytes >= engine.options.reserve_bytes.max(1) && !engine.status.is_full();
         // Every append reads it, so it is written only when it changes.
-        let had_room = &self.0.had_room;
-        if had_room.load(Ordering::Relaxed) != room
-            && had_room.swap(room, Ordering::Relaxed) != room
+        let had_space = &self.0.had_space;
+        if had_space.load(Ordering::Relaxed) != has_space
+            && had_space.swap(has_space, Ordering::Relaxed) != has_space
         {
-            self.0.tell_room(room, free_bytes, total_bytes);
+            self.0.log_space_change(has_space, free_bytes, total_bytes);
         }
-        Space {
+        SpaceStatus {
             free_bytes,
             total_bytes,
-            accepting: room && poisoned.is_none(),
+            accepting: has_space && poisoned.is_none(),
             poisoned,
         }
     }
@@ -391,8 +395,8 @@ impl Disk {
     }
 
     /// Calls `f` once the disk is not saturated, or has stopped.
-    pub fn when_relieved(&self, f: Box<dyn FnOnce() + Send>) {
-        self.0.engine.when_relieved(f);
+    pub fn when_unsaturated(&self, f: Box<dyn FnOnce() + Send>) {
+        self.0.engine.when_unsaturated(f);
     }
 
     /// Takes a checkpoint now. Blocks until it is durable.
@@ -412,12 +416,19 @@ impl Disk {
     /// and stay in memory.
     pub fn pump_wal(&self) -> bool {
         let engine = &self.0.engine;
-        self.0.workers.committer.lock().step(engine).moved()
+        self.0.workers.committer.lock().step(engine).made_progress()
     }
 
     /// As [`Disk::pump`], but entries stay in memory while their runs can still grow.
     pub fn pump_closed_runs(&self) -> bool {
-        self.pump_wal() | self.0.workers.copier.lock().round(&self.0.engine).moved()
+        self.pump_wal()
+            | self
+                .0
+                .workers
+                .copier
+                .lock()
+                .round(&self.0.engine)
+                .made_progress()
     }
 
     /// Does one round of the maintenance thread's work: prepares WAL files, takes a checkpoint if one is due, and empties
@@ -453,7 +464,7 @@ impl Disk {
     pub fn close(self) -> Result<(), CheckpointError> {
         let engine = self.0.engine.clone();
         self.0.checkpoint()?;
-        engine.shut();
+        engine.shut_down();
         self.0.join_threads();
         self.0
             .update_identity(|stored| stored.identity.clean_shutdown = true)
@@ -475,21 +486,21 @@ impl DiskInner {
         Ok(())
     }
 
-    fn leaving(&self) -> MutexGuard<'_, BTreeMap<LogKey, u64>> {
-        let mut leaving = self.leaving.lock();
+    fn pending_deletions(&self) -> MutexGuard<'_, BTreeMap<LogKey, u64>> {
+        let mut pending_deletions = self.pending_deletions.lock();
         let durable = self.engine.wal.durable_op();
-        leaving.retain(|_, op| *op > durable);
-        leaving
+        pending_deletions.retain(|_, op| *op > durable);
+        pending_deletions
     }
 
     fn wait_durable(&self, op: u64) -> Result<(), WriteError> {
         let engine = &self.engine;
-        self.workers.wait_durable(op).map_err(|gone| match gone {
-            Gone::Poisoned => {
+        self.workers.wait_durable(op).map_err(|error| match error {
+            WaitError::Poisoned => {
                 WriteError::Poisoned(engine.status.poison_reason().unwrap_or_default())
             }
-            Gone::Closed => WriteError::Closed,
-            Gone::NoSpace => WriteError::NoSpace,
+            WaitError::Closed => WriteError::Closed,
+            WaitError::NoSpace => WriteError::NoSpace,
         })
     }
 
@@ -543,14 +554,14 @@ impl DiskInner {
         }
     }
 
-    fn tell_room(&self, room: bool, free_bytes: u64, total_bytes: u64) {
+    fn log_space_change(&self, has_space: bool, free_bytes: u64, total_bytes: u64) {
         let (disk, options) = (self.engine.root.display(), &self.engine.options);
-        if room {
+        if has_space {
             info!(%disk, free_bytes, "there is room again: new data is accepted");
         } else {
-            let needed_bytes = room::needed_bytes(options);
+            let needed_bytes = space_advice::needed_bytes(options);
             let reserve_bytes = options.reserve_bytes;
-            let advice = room::advice(options, free_bytes, total_bytes);
+            let advice = space_advice::advice(options, free_bytes, total_bytes);
             warn!(%disk, free_bytes, total_bytes, needed_bytes, reserve_bytes, "{advice}");
         }
     }
@@ -571,9 +582,9 @@ fn sample_space(engine: &Engine) -> (u64, u64) {
 }
 
 /// A number that no other directory has: a hash of time, process, path and random keys.
-fn fresh_id(root: &Path) -> u128 {
+fn random_disk_id(root: &Path) -> u128 {
     use std::hash::{BuildHasher, Hasher, RandomState};
-    let stir = |salt: u64| {
+    let hash = |salt: u64| {
         let mut hasher = RandomState::new().build_hasher();
         hasher.write_u64(salt);
         hasher.write_u32(std::process::id());
@@ -585,5 +596,5 @@ fn fresh_id(root: &Path) -> u128 {
         );
         hasher.finish()
     };
-    (u128::from(stir(1)) << 64) | u128::from(stir(2))
+    (u128::from(hash(1)) << 64) | u128::from(hash(2))
 }

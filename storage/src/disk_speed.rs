@@ -6,7 +6,7 @@
 
 use crate::identity::FORMAT_FILE;
 use crate::mmap::AlignedBuf;
-use crate::vfs::{Open, RealFs, Vfs, VfsFile};
+use crate::vfs::{OpenFlags, RealFs, Vfs, VfsFile};
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -18,14 +18,14 @@ const FILE_BYTES: u64 = 128 << 20;
 const SIZES: [usize; 4] = [4 << 10, 64 << 10, 256 << 10, 1 << 20];
 const DEPTHS: [usize; 2] = [1, 8];
 /// How long each combination of size and depth runs, unless it reaches the end of the file first.
-const PATIENCE: Duration = Duration::from_millis(600);
+const RUN_DURATION: Duration = Duration::from_millis(600);
 
 const PACED_BYTES: usize = 4 << 10;
-const PACED_EVERY: Duration = Duration::from_millis(5);
+const PACED_INTERVAL: Duration = Duration::from_millis(5);
 const PACED_WRITES: u32 = 800;
 
 /// Files that mark a data directory of logd or of Apache Kafka.
-const OF_BROKERS: [&str; 2] = [FORMAT_FILE, "meta.properties"];
+const BROKER_MARKER_FILES: [&str; 2] = [FORMAT_FILE, "meta.properties"];
 
 /// Writes of one size, each durable before its writer goes on.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -82,7 +82,7 @@ impl fmt::Display for DiskSpeed {
 #[derive(Debug, thiserror::Error)]
 pub enum DiskSpeedError {
     #[error("{path} holds a broker's data: name another folder on the same disk")]
-    OfABroker { path: PathBuf },
+    BrokerDirectory { path: PathBuf },
     #[error("{path} has {free} bytes free, and measuring a disk needs {needed}")]
     Space {
         path: PathBuf,
@@ -99,8 +99,11 @@ pub enum DiskSpeedError {
 /// If the directory holds a broker's data or has too little space, or a write fails.
 pub fn disk_speed(dir: &Path) -> Result<DiskSpeed, DiskSpeedError> {
     let path = dir.to_owned();
-    if OF_BROKERS.iter().any(|name| dir.join(name).exists()) {
-        return Err(DiskSpeedError::OfABroker { path });
+    if BROKER_MARKER_FILES
+        .iter()
+        .any(|name| dir.join(name).exists())
+    {
+        return Err(DiskSpeedError::BrokerDirectory { path });
     }
     let failed = |source| DiskSpeedError::Io {
         path: path.clone(),
@@ -115,48 +118,48 @@ pub fn disk_speed(dir: &Path) -> Result<DiskSpeed, DiskSpeedError> {
 }
 
 fn measure(dir: &Path) -> io::Result<DiskSpeed> {
-    let file = Probe::create(dir)?;
+    let file = ProbeFile::create(dir)?;
     let mut synced = Vec::with_capacity(SIZES.len() * DEPTHS.len());
     for bytes in SIZES {
         for depth in DEPTHS {
             synced.push(SyncedWrites {
                 bytes,
                 depth,
-                bytes_per_second: file.at_full_speed(bytes, depth)?,
+                bytes_per_second: file.measure_throughput(bytes, depth)?,
             });
         }
     }
-    let paced = file.paced()?;
+    let paced = file.measure_latency()?;
     Ok(DiskSpeed { synced, paced })
 }
 
 /// An unlinked file that is filled in advance, because the first write to a block costs more.
-struct Probe {
+struct ProbeFile {
     file: Arc<dyn VfsFile>,
     /// Writes are durable when they return.
     direct: bool,
 }
 
-impl Probe {
+impl ProbeFile {
     fn create(dir: &Path) -> io::Result<Self> {
         let path = dir.join(format!("logd-disk-speed.{}", std::process::id()));
-        let how = Open {
+        let flags = OpenFlags {
             read: true,
             write: true,
             create_new: true,
             direct: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
-        let (file, direct) = match RealFs.open(&path, how) {
+        let (file, direct) = match RealFs.open(&path, flags) {
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => {
                 // Some file systems create the file before they refuse direct I/O.
-                let how = Open {
+                let flags = OpenFlags {
                     create: true,
                     create_new: false,
                     direct: false,
-                    ..how
+                    ..flags
                 };
-                (RealFs.open(&path, how)?, false)
+                (RealFs.open(&path, flags)?, false)
             }
             other => (other?, true),
         };
@@ -180,13 +183,13 @@ impl Probe {
 
     /// The throughput in bytes per second of `depth` concurrent writers, each in its own part of
     /// the file.
-    fn at_full_speed(&self, bytes: usize, depth: usize) -> io::Result<f64> {
+    fn measure_throughput(&self, bytes: usize, depth: usize) -> io::Result<f64> {
         let begun = Instant::now();
         let part = FILE_BYTES / depth as u64;
         let one = |writer: usize| -> io::Result<u64> {
             let buffer = AlignedBuf::new(bytes);
             let mut written = 0;
-            while written < part && begun.elapsed() < PATIENCE {
+            while written < part && begun.elapsed() < RUN_DURATION {
                 self.write(&buffer, writer as u64 * part + written)?;
                 written += buffer.len() as u64;
             }
@@ -203,12 +206,12 @@ impl Probe {
         Ok(written as f64 / begun.elapsed().as_secs_f64())
     }
 
-    fn paced(&self) -> io::Result<PacedWrites> {
+    fn measure_latency(&self) -> io::Result<PacedWrites> {
         let buffer = AlignedBuf::new(PACED_BYTES);
         let mut took = Vec::with_capacity(PACED_WRITES as usize);
         let begun = Instant::now();
         for n in 0..PACED_WRITES {
-            let due = begun + PACED_EVERY * n;
+            let due = begun + PACED_INTERVAL * n;
             thread::sleep(due.saturating_duration_since(Instant::now()));
             self.write(&buffer, u64::from(n) * buffer.len() as u64)?;
             took.push(due.elapsed());
@@ -217,7 +220,7 @@ impl Probe {
         let at = |share: usize| took[(took.len() - 1) * share / 100];
         Ok(PacedWrites {
             bytes: PACED_BYTES,
-            per_second: (1_000 / PACED_EVERY.as_millis()) as u32,
+            per_second: (1_000 / PACED_INTERVAL.as_millis()) as u32,
             median: at(50),
             p99: at(99),
             longest: at(100),
@@ -282,11 +285,11 @@ the disk, synced writes, MB/s:
     #[test]
     fn brokers_folders_are_left_alone() {
         let dir = folder("disk-in-use");
-        for name in OF_BROKERS {
+        for name in BROKER_MARKER_FILES {
             fs::write(dir.join(name), "").unwrap();
             let refused = disk_speed(&dir).unwrap_err();
             assert!(
-                matches!(refused, DiskSpeedError::OfABroker { .. }),
+                matches!(refused, DiskSpeedError::BrokerDirectory { .. }),
                 "{refused}"
             );
             fs::remove_file(dir.join(name)).unwrap();

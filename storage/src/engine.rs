@@ -14,11 +14,11 @@ use crate::identity::FORMAT_FILE;
 use crate::log::inner::LogInner;
 use crate::scheduler::DiskScheduler;
 use crate::segment::open_files::OpenFiles;
-use crate::segment::{Origin, SegmentFile};
+use crate::segment::{SegmentFile, SegmentOrigin};
 use crate::signal::{ProgressSignal, WakeSignal};
 use crate::stats::Stats;
-use crate::vfs::{Open, Vfs};
-use crate::wal::Position;
+use crate::vfs::{OpenFlags, Vfs};
+use crate::wal::WalPosition;
 use crate::wal::pool::WalFilePool;
 use crate::wal::progress::WalProgress;
 use crate::{DiskIdentity, DiskOptions, DiskTuning, LogKey, Pump};
@@ -32,11 +32,11 @@ use std::time::Duration;
 use tracing::{error, warn};
 
 /// Waiters recheck their condition at this interval, which bounds the cost of a lost wake-up.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A checkpoint is due after this many bytes have bypassed the WAL, because recovery has to replay
 /// their index entries.
-const PLACED_BYTES_MAX: u64 = 512 << 20;
+const BYPASSED_BYTES_MAX: u64 = 512 << 20;
 
 /// Receives the duration of each durable WAL write and its bytes, including padding.
 pub(crate) type OnSync = Box<dyn Fn(Duration, u64) + Send + Sync>;
@@ -60,7 +60,7 @@ pub(crate) struct Engine {
     pub trash: Mutex<TrashState>,
     /// Held by all code except the copier while it creates files, and while a deleted log's files
     /// move away.
-    pub making: Mutex<()>,
+    pub file_creation: Mutex<()>,
     pub stats: Stats,
     pub on_sync: OnceLock<OnSync>,
     pub progress: ProgressSignal,
@@ -68,9 +68,9 @@ pub(crate) struct Engine {
     pub maintenance: WakeSignal,
     next_segment: AtomicU64,
     /// Whether large appends may go straight to their segments.
-    placing: AtomicBool,
+    bypass_enabled: AtomicBool,
     /// The value of the counter `bypassed_bytes` at the last checkpoint.
-    placed_before: AtomicU64,
+    bypassed_at_checkpoint: AtomicU64,
 }
 
 impl fmt::Debug for Engine {
@@ -81,31 +81,31 @@ impl fmt::Debug for Engine {
 
 /// The result of a worker's step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum StepResult {
     Idle,
-    Moved,
+    Progressed,
     /// There is work, but no space for it.
     NoSpace,
 }
 
-impl Step {
-    pub fn moved(self) -> bool {
-        self == Step::Moved
+impl StepResult {
+    pub fn made_progress(self) -> bool {
+        self == StepResult::Progressed
     }
 }
 
 /// Why a wait ended before its condition was met.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Gone {
+pub(crate) enum WaitError {
     Poisoned,
     Closed,
     NoSpace,
 }
 
 /// Where writing continues after recovery.
-pub(crate) struct Resume {
+pub(crate) struct ResumePoint {
     pub next_op: u64,
-    pub position: Position,
+    pub position: WalPosition,
     pub wal_files: WalFilePool,
 }
 
@@ -131,7 +131,7 @@ impl Engine {
         options: DiskOptions,
         tuning: DiskTuning,
         identity: DiskIdentity,
-        resume: Resume,
+        resume: ResumePoint,
     ) -> Arc<Self> {
         let dirty = DirtyFiles::new(fs.clone(), root, &options, tuning.syncfs);
         let open_files = OpenFiles::new(options.open_segments_max, dirty.has_syncfs());
@@ -149,7 +149,7 @@ impl Engine {
             open_files: Arc::new(open_files),
             removals: PendingRemovals::default(),
             trash: Mutex::default(),
-            making: Mutex::default(),
+            file_creation: Mutex::default(),
             stats: Stats::default(),
             on_sync: OnceLock::new(),
             progress: ProgressSignal::default(),
@@ -157,8 +157,8 @@ impl Engine {
             // The start count makes segment ids unique without storing a counter.
             next_segment: AtomicU64::new(identity.start << 32),
             scheduler: DiskScheduler::new(options.pump),
-            placing: AtomicBool::new(false),
-            placed_before: AtomicU64::new(0),
+            bypass_enabled: AtomicBool::new(false),
+            bypassed_at_checkpoint: AtomicU64::new(0),
             fs,
             options,
         })
@@ -169,11 +169,11 @@ impl Engine {
     }
 
     pub fn new_segment(&self, key: LogKey, base_offset: i64, base_index: u64) -> Arc<SegmentFile> {
-        let origin = Origin {
+        let origin = SegmentOrigin {
             id: self.next_segment_id(),
             base_offset,
             base_index,
-            rows: 0,
+            entry_count: 0,
             bytes: 0,
         };
         self.segment(key, origin)
@@ -184,7 +184,7 @@ impl Engine {
         self.next_segment.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub fn segment(&self, key: LogKey, origin: Origin) -> Arc<SegmentFile> {
+    pub fn segment(&self, key: LogKey, origin: SegmentOrigin) -> Arc<SegmentFile> {
         SegmentFile::new(
             self.fs.clone(),
             self.open_files.clone(),
@@ -215,7 +215,7 @@ impl Engine {
     }
 
     /// Stops the threads after their current work, and fails the queued operations.
-    pub fn shut(&self) {
+    pub fn shut_down(&self) {
         self.status.close();
         self.fail_pending(CLOSED);
         self.wake_all();
@@ -242,27 +242,27 @@ impl Engine {
         met: impl Fn() -> bool,
         worker: DiskWorker,
         pump: impl Fn() -> bool,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), WaitError> {
         let manual = self.options.pump == Pump::Manual;
         while !met() {
-            if let Some(gone) = self.gone() {
-                return Err(gone);
+            if let Some(error) = self.stop_reason() {
+                return Err(error);
             }
-            let moved = manual && pump();
-            if !moved && !met() && (manual || self.status.lacks_space(worker)) {
-                return Err(self.gone().unwrap_or(Gone::NoSpace));
+            let progressed = manual && pump();
+            if !progressed && !met() && (manual || self.status.lacks_space(worker)) {
+                return Err(self.stop_reason().unwrap_or(WaitError::NoSpace));
             }
             if !manual {
-                self.progress.wait_unless(&met, LOOK_AGAIN);
+                self.progress.wait_unless(&met, RECHECK_INTERVAL);
             }
         }
         Ok(())
     }
 
-    fn gone(&self) -> Option<Gone> {
+    fn stop_reason(&self) -> Option<WaitError> {
         match (self.status.is_poisoned(), self.status.is_closed()) {
-            (true, _) => Some(Gone::Poisoned),
-            (false, true) => Some(Gone::Closed),
+            (true, _) => Some(WaitError::Poisoned),
+            (false, true) => Some(WaitError::Closed),
             (false, false) => None,
         }
     }
@@ -287,60 +287,62 @@ impl Engine {
     }
 
     pub fn is_checkpoint_urgent(&self) -> bool {
-        self.budget.is_checkpoint_urgent() || self.has_placed_much()
+        self.budget.is_checkpoint_urgent() || self.is_over_bypass_limit()
     }
 
-    pub fn places(&self) -> bool {
-        self.placing.load(Ordering::Acquire)
+    pub fn is_bypass_enabled(&self) -> bool {
+        self.bypass_enabled.load(Ordering::Acquire)
     }
 
     /// Tests whether the file system can reserve space, by reserving a byte that a file already
     /// has.
     pub fn reserves_space(&self) -> bool {
-        let how = Open {
+        let flags = OpenFlags {
             write: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
-        let file = self.fs.open(&self.root.join(FORMAT_FILE), how);
+        let file = self.fs.open(&self.root.join(FORMAT_FILE), flags);
         let reserved = file.and_then(|file| file.reserve(1));
         !reserved.is_err_and(|e| e.kind() == io::ErrorKind::Unsupported)
     }
 
     /// Call this only after the file `format` says 2.
-    pub fn start_placing(&self) {
-        self.placing.store(true, Ordering::Release);
+    pub fn enable_bypass(&self) {
+        self.bypass_enabled.store(true, Ordering::Release);
     }
 
     /// Called when the file system turns out not to support synced writes of a range.
-    pub fn stop_placing(&self) {
-        if self.placing.swap(false, Ordering::AcqRel) {
+    pub fn disable_bypass(&self) {
+        if self.bypass_enabled.swap(false, Ordering::AcqRel) {
             warn!(disk = %self.root.display(), "this file system syncs only whole files: all is written twice");
         }
     }
 
-    pub fn has_placed_much(&self) -> bool {
-        let placed = self.stats.placed_bytes.load(Ordering::Relaxed);
-        placed.saturating_sub(self.placed_before.load(Ordering::Relaxed)) > PLACED_BYTES_MAX
+    pub fn is_over_bypass_limit(&self) -> bool {
+        let bypassed = self.stats.bypassed_bytes.load(Ordering::Relaxed);
+        bypassed.saturating_sub(self.bypassed_at_checkpoint.load(Ordering::Relaxed))
+            > BYPASSED_BYTES_MAX
     }
 
     /// Called when a checkpoint begins.
-    pub fn count_placed_anew(&self) {
-        let placed = self.stats.placed_bytes.load(Ordering::Relaxed);
-        self.placed_before.store(placed, Ordering::Relaxed);
+    pub fn reset_bypass_count(&self) {
+        let bypassed = self.stats.bypassed_bytes.load(Ordering::Relaxed);
+        self.bypassed_at_checkpoint
+            .store(bypassed, Ordering::Relaxed);
     }
 
-    pub fn when_relieved(&self, callback: CapacityCallback) {
+    pub fn when_unsaturated(&self, callback: CapacityCallback) {
         if self.budget.is_saturated() && !self.status.is_stopped() {
             self.budget.add_waiter(callback);
             // The saturation may have ended since the check.
-            self.relieve();
+            self.wake_capacity_waiters();
         } else {
             callback();
         }
     }
 
     /// Wakes the writers that wait for capacity, if there is some or the disk has stopped.
-    pub fn relieve(&self) {
+    pub fn wake_capacity_waiters(&self) {
         if !self.budget.is_saturated() || self.status.is_stopped() {
             self.budget.wake_waiters();
         }

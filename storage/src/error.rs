@@ -1,6 +1,6 @@
 //! One error per operation: what failed, where, and what to do.
 
-use crate::{EntryId, Want};
+use crate::{EntryId, TransferPosition};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -123,13 +123,13 @@ pub enum ReadError {
 
 /// Why segment files cannot be sent to or received from another disk.
 #[derive(Debug, thiserror::Error)]
-pub enum FilesError {
+pub enum FileTransferError {
     #[error("no segment ends at offset {next_offset} any more: a newer snapshot is needed")]
     Outdated { next_offset: i64 },
     #[error("the files offered are refused: {0}")]
-    Offer(&'static str),
+    InvalidManifest(&'static str),
     #[error("the offer has no data at {0:?}")]
-    NoSuchPlace(Want),
+    InvalidPosition(TransferPosition),
     #[error("no space left for another disk's files")]
     NoSpace,
     #[error(transparent)]
@@ -187,7 +187,7 @@ pub enum CheckpointError {
     #[error("not everything could be copied to the segments: no space left on the device")]
     Stalled,
     #[error("a log's state moved on too fast to be captured: the next checkpoint tries again")]
-    Restless,
+    StateCaptureFailed,
     #[error("cannot {what} {path}: {source}")]
     Io {
         what: &'static str,

@@ -6,9 +6,9 @@
 //! stores the last *published* start too. A build that does not know that field drops it, and
 //! publishes every start.
 
-use crate::codec::{Put, Take, crc};
+use crate::codec::{Decoder, Encoder, crc};
 use crate::error::OpenError;
-use crate::vfs::{Open, Vfs};
+use crate::vfs::{OpenFlags, Vfs};
 use bytes::Bytes;
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -25,7 +25,7 @@ const MAGIC: [u8; 8] = *b"logd.dsk";
 pub(crate) const SMALL_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Names that are allowed in an otherwise empty directory.
-const HARMLESS: [&str; 2] = ["LOCK", "lost+found"];
+const IGNORED_NAMES: [&str; 2] = ["LOCK", "lost+found"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskIdentity {
@@ -54,14 +54,14 @@ impl StoredIdentity {
 /// Atomically and durably replaces a small file.
 pub(crate) fn replace(fs: &Arc<dyn Vfs>, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let (temporary, path) = (dir.join(format!("{name}.tmp")), dir.join(name));
-    let how = Open {
+    let flags = OpenFlags {
         read: true,
         write: true,
         create: true,
         truncate: true,
-        ..Open::default()
+        ..OpenFlags::default()
     };
-    let file = fs.open(&temporary, how)?;
+    let file = fs.open(&temporary, flags)?;
     file.write_all_at(&[IoSlice::new(bytes)], 0)?;
     file.sync_data()?;
     fs.rename(&temporary, &path)?;
@@ -78,11 +78,11 @@ pub(crate) fn read_file(
     path: &Path,
     bytes_max: u64,
 ) -> io::Result<Option<Bytes>> {
-    let how = Open {
+    let flags = OpenFlags {
         read: true,
-        ..Open::default()
+        ..OpenFlags::default()
     };
-    let file = match fs.open(path, how) {
+    let file = match fs.open(path, flags) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
@@ -99,33 +99,33 @@ pub(crate) fn read_file(
 
 fn encode(stored: &StoredIdentity) -> Vec<u8> {
     let identity = &stored.identity;
-    let mut put = Put::default();
-    put.0.extend_from_slice(&MAGIC);
-    put.u128(identity.id);
-    put.u64(identity.start);
-    put.u8(u8::from(identity.clean_shutdown));
-    put.u64(stored.published_start);
-    let sum = crc(0, &put.0);
-    put.u32(sum);
-    put.0
+    let mut encoder = Encoder::default();
+    encoder.0.extend_from_slice(&MAGIC);
+    encoder.u128(identity.id);
+    encoder.u64(identity.start);
+    encoder.u8(u8::from(identity.clean_shutdown));
+    encoder.u64(stored.published_start);
+    let sum = crc(0, &encoder.0);
+    encoder.u32(sum);
+    encoder.0
 }
 
 pub(crate) fn decode(bytes: &Bytes) -> Option<StoredIdentity> {
     let body = bytes.len().checked_sub(4)?;
-    let mut take = Take(bytes.slice(body..));
-    if take.u32()? != crc(0, &bytes[..body]) {
+    let mut decoder = Decoder(bytes.slice(body..));
+    if decoder.u32()? != crc(0, &bytes[..body]) {
         return None;
     }
-    let mut take = Take(bytes.slice(..body));
-    (take.array::<8>()? == MAGIC).then_some(())?;
+    let mut decoder = Decoder(bytes.slice(..body));
+    (decoder.array::<8>()? == MAGIC).then_some(())?;
     let identity = DiskIdentity {
-        id: take.u128()?,
-        start: take.u64()?,
-        clean_shutdown: take.u8()? != 0,
+        id: decoder.u128()?,
+        start: decoder.u64()?,
+        clean_shutdown: decoder.u8()? != 0,
     };
     Some(StoredIdentity {
         identity,
-        published_start: take.u64().unwrap_or(identity.start),
+        published_start: decoder.u64().unwrap_or(identity.start),
     })
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn start(
             source,
         }
     };
-    let format = format_of(fs, root)?;
+    let format = read_or_init_format(fs, root)?;
     let path = root.join(FILE);
     let before = match read_file(fs, &path, SMALL_FILE_BYTES_MAX)
         .map_err(|e| OpenError::reading(&path, e))?
@@ -182,7 +182,7 @@ pub(crate) fn start(
 }
 
 /// Reads a directory's format. An empty directory is initialized.
-fn format_of(fs: &Arc<dyn Vfs>, root: &Path) -> Result<u32, OpenError> {
+fn read_or_init_format(fs: &Arc<dyn Vfs>, root: &Path) -> Result<u32, OpenError> {
     let io = |what: &'static str| {
         move |source| OpenError::Io {
             what,
@@ -212,10 +212,10 @@ fn format_of(fs: &Arc<dyn Vfs>, root: &Path) -> Result<u32, OpenError> {
     }
     let names = fs.read_dir(root).map_err(io("list"))?;
     // A crash during creation leaves a temporary file of ours behind.
-    let stranger = names
+    let foreign = names
         .iter()
-        .find(|n| !HARMLESS.contains(&n.as_str()) && !n.ends_with(".tmp"));
-    if let Some(name) = stranger {
+        .find(|n| !IGNORED_NAMES.contains(&n.as_str()) && !n.ends_with(".tmp"));
+    if let Some(name) = foreign {
         return Err(OpenError::Foreign {
             path: root.to_owned(),
             what: format!("it holds `{name}` and no file `format`"),

@@ -2,25 +2,25 @@
 //!
 //! Nothing is written, not even the lock file. Corruption is reported as a [`Finding`], never as an
 //! error or a panic. Only the checkpoint, one WAL group, one index entry and one payload are in
-//! memory at a time, except in [`Directory::read_log`].
+//! memory at a time, except in [`DataDirectory::read_log`].
 //!
 //! A directory that a running process has locked is refused by default, because its files change
-//! while they are read. Payloads are opaque here; [`Directory::verify`] passes each to its caller.
+//! while they are read. Payloads are opaque here; [`DataDirectory::verify`] passes each to its caller.
 
+mod bypassed;
 mod log_contents;
-mod placed;
 mod segment;
 mod verify;
 
 pub use crate::checkpoint::format::{LogImage, SegmentImage};
 pub use log_contents::LogContents;
-pub use segment::{SegmentReader, SegmentRow};
-pub use verify::{Payload, Place, Verified};
+pub use segment::{LocatedIndexEntry, SegmentReader};
+pub use verify::{Payload, PayloadSource, VerifyStats};
 
-use crate::checkpoint::format::{Head, decode_base, decode_segment};
+use crate::checkpoint::format::{CheckpointFile, decode_base, decode_segment};
 use crate::error::OpenError;
 use crate::identity::{self, SMALL_FILE_BYTES_MAX, read_file};
-use crate::segment::ledger::Row;
+use crate::segment::index_format::IndexEntry;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::Vfs;
 use crate::wal::group::Operation;
@@ -105,7 +105,7 @@ pub struct Checkpoint {
     pub position: u64,
     pub last_op: u64,
     pub bytes: u64,
-    head: Head,
+    head: CheckpointFile,
     path: PathBuf,
 }
 
@@ -120,7 +120,7 @@ impl Checkpoint {
 
 /// A group of the write-ahead log.
 #[derive(Debug, Clone)]
-pub struct Group {
+pub struct WalGroup {
     pub path: PathBuf,
     pub position: u64,
     pub bytes: u64,
@@ -136,21 +136,21 @@ pub struct Group {
 pub struct WalOperation {
     pub number: u64,
     pub key: LogKey,
-    pub change: Change,
+    pub change: LogChange,
 }
 
 /// What an operation does to its log.
 #[derive(Debug, Clone)]
-pub enum Change {
+pub enum LogChange {
     /// The entry's position in its segment is not known before it is copied.
     Entry {
-        row: Row,
+        index_entry: IndexEntry,
         payload: Bytes,
         new_segment: bool,
     },
     /// An entry whose payload is in its segment only.
-    Placed {
-        row: Row,
+    BypassedEntry {
+        index_entry: IndexEntry,
         new_segment: bool,
     },
     /// Announces the id of the segment that the next entry starts.
@@ -178,7 +178,7 @@ pub enum Change {
     /// A segment that takes the place of those with the same entries; `None` if it does not decode.
     Rewrite(Option<SegmentImage>),
     /// Segments up to an entry move into the base; the base's segments below an offset are dropped.
-    Settle {
+    MoveToBase {
         upto: Option<EntryId>,
         floor: i64,
     },
@@ -195,41 +195,44 @@ pub enum Change {
     },
 }
 
-impl From<Operation> for Change {
+impl From<Operation> for LogChange {
     fn from(operation: Operation) -> Self {
         match operation {
             Operation::Entry {
-                row,
+                index_entry,
                 new_segment,
-                placed: Some(_),
+                bypassed: Some(_),
                 ..
-            } => Change::Placed { row, new_segment },
+            } => LogChange::BypassedEntry {
+                index_entry,
+                new_segment,
+            },
             Operation::Begin {
                 segment,
                 base_index,
                 base_offset,
-            } => Change::Begin {
+            } => LogChange::Begin {
                 segment,
                 base_index,
                 base_offset,
             },
             Operation::Entry {
-                row,
+                index_entry,
                 body,
                 new_segment,
                 ..
-            } => Change::Entry {
-                row,
+            } => LogChange::Entry {
+                index_entry,
                 payload: body,
                 new_segment,
             },
-            Operation::Vote(vote) => Change::Vote(vote),
-            Operation::Truncate { keep, end_offset } => Change::Truncate { keep, end_offset },
-            Operation::Purge { upto, start_offset } => Change::Purge { upto, start_offset },
-            Operation::Delete => Change::Delete,
-            Operation::Rewrite(bytes) => Change::Rewrite(decode_segment(&bytes)),
-            Operation::Settle { upto, floor } => Change::Settle { upto, floor },
-            Operation::Capture { applied, state } => Change::Capture {
+            Operation::Vote(vote) => LogChange::Vote(vote),
+            Operation::Truncate { keep, end_offset } => LogChange::Truncate { keep, end_offset },
+            Operation::Purge { upto, start_offset } => LogChange::Purge { upto, start_offset },
+            Operation::Delete => LogChange::Delete,
+            Operation::Rewrite(bytes) => LogChange::Rewrite(decode_segment(&bytes)),
+            Operation::MoveToBase { upto, floor } => LogChange::MoveToBase { upto, floor },
+            Operation::Capture { applied, state } => LogChange::Capture {
                 applied,
                 bytes: state.len(),
             },
@@ -238,7 +241,7 @@ impl From<Operation> for Change {
                 next_offset,
                 state,
                 base,
-            } => Change::Replace {
+            } => LogChange::Replace {
                 upto,
                 next_offset,
                 bytes: state.len(),
@@ -249,7 +252,7 @@ impl From<Operation> for Change {
                 next_offset,
                 state,
                 replaces,
-            } => Change::Snapshot {
+            } => LogChange::Snapshot {
                 upto,
                 next_offset,
                 bytes: state.len(),
@@ -261,20 +264,20 @@ impl From<Operation> for Change {
 
 /// A read-only view of a data directory.
 #[derive(Debug, Clone)]
-pub struct Directory {
+pub struct DataDirectory {
     fs: Arc<dyn Vfs>,
     root: PathBuf,
     running: bool,
 }
 
-impl Directory {
+impl DataDirectory {
     /// # Errors
     /// If it is not there, or another process has it open and the caller does not insist.
     pub fn open(
         fs: Arc<dyn Vfs>,
         root: &Path,
         if_running: IfRunning,
-    ) -> Result<Directory, OpenError> {
+    ) -> Result<DataDirectory, OpenError> {
         let failed = |what| {
             move |source| OpenError::Io {
                 what,
@@ -311,7 +314,7 @@ impl Directory {
     /// If the file is missing, damaged, or of an unknown version.
     pub fn format(&self) -> Result<u32, Finding> {
         let path = self.root.join(identity::FORMAT_FILE);
-        let bytes = self.small_file(&path)?;
+        let bytes = self.read_small_file(&path)?;
         let text = String::from_utf8_lossy(&bytes);
         let version = text.strip_prefix(identity::FORMAT).map(str::trim);
         match version.and_then(|v| v.parse().ok()) {
@@ -335,13 +338,13 @@ impl Directory {
     /// If the file is missing or damaged.
     pub fn identity(&self) -> Result<DiskIdentity, Finding> {
         let path = self.root.join(identity::FILE);
-        let bytes = self.small_file(&path)?;
+        let bytes = self.read_small_file(&path)?;
         identity::decode(&bytes)
             .map(|stored| stored.identity)
             .ok_or_else(|| Finding::damage(&path, 0, "it does not match its checksum"))
     }
 
-    fn small_file(&self, path: &Path) -> Result<Bytes, Finding> {
+    fn read_small_file(&self, path: &Path) -> Result<Bytes, Finding> {
         match read_file(&self.fs, path, SMALL_FILE_BYTES_MAX) {
             Ok(Some(bytes)) => Ok(bytes),
             Ok(None) => Err(Finding::damage(path, 0, "the file is missing")),
@@ -358,7 +361,7 @@ impl Directory {
         let bytes = read_file(&self.fs, &path, checkpoint::BYTES_MAX)
             .map_err(|e| Finding::unreadable(&path, &e))?;
         let Some(bytes) = bytes else { return Ok(None) };
-        let head = Head::decode(&bytes, self.identity()?.id)
+        let head = CheckpointFile::decode(&bytes, self.identity()?.id)
             .ok_or_else(|| Finding::damage(&path, 0, "it does not match its checksum"))?;
         Ok(Some(Checkpoint {
             sequence: head.position.sequence,
@@ -379,7 +382,7 @@ impl Directory {
     ///
     /// # Errors
     /// If the write-ahead log cannot be read at all. [`Self::verify`] reports damage inside it.
-    pub fn groups(&self, tell: &mut dyn FnMut(Group)) -> Result<(), Finding> {
+    pub fn groups(&self, on_group: &mut dyn FnMut(WalGroup)) -> Result<(), Finding> {
         let from = self.checkpoint().ok().flatten().map_or(1, |c| c.sequence);
         let files = self.wal()?;
         for number in files.numbers.iter().copied() {
@@ -397,7 +400,7 @@ impl Directory {
                         })
                         .collect()
                 });
-                tell(Group {
+                on_group(WalGroup {
                     path: files.path(number),
                     position: at,
                     bytes,
@@ -430,11 +433,11 @@ impl Directory {
         let dir = self.root.join("logs").join(key.to_string());
         let names = self.fs.read_dir(&dir);
         let names = names.map_err(|e| Finding::unreadable(&dir, &e))?;
-        let ledgers = names.iter().filter(|n| n.ends_with(".idx"));
-        Ok(ledgers.map(|n| dir.join(n)).collect())
+        let index_files = names.iter().filter(|n| n.ends_with(".idx"));
+        Ok(index_files.map(|n| dir.join(n)).collect())
     }
 
-    fn ledger_path(&self, key: LogKey, segment: &SegmentImage) -> PathBuf {
+    fn index_path(&self, key: LogKey, segment: &SegmentImage) -> PathBuf {
         let name = format!("{:020}.{:016x}.idx", segment.base_offset, segment.id);
         self.root.join("logs").join(key.to_string()).join(name)
     }

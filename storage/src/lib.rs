@@ -50,10 +50,10 @@ mod mmap;
 mod options;
 mod recovery;
 pub mod retention;
-mod room;
 mod scheduler;
 mod segment;
 mod signal;
+mod space_advice;
 mod staged;
 mod stats;
 mod tail_cache;
@@ -64,25 +64,28 @@ mod wal;
 mod workers;
 mod writeback_pacer;
 
-pub use disk::{Disk, Space};
+pub use disk::{Disk, SpaceStatus};
 pub use disk_speed::{DiskSpeed, DiskSpeedError, PacedWrites, SyncedWrites, disk_speed};
 pub use error::{
-    AppendError, CheckpointError, Damage, FilesError, OpenError, OpenLogError, ReadError,
+    AppendError, CheckpointError, Damage, FileTransferError, OpenError, OpenLogError, ReadError,
     RewriteError, WriteError,
 };
 pub use health::DiskHealth;
 pub use identity::DiskIdentity;
 pub use log::Log;
-pub use log::files::{Incoming, Outgoing};
 pub use log::import::Importer;
 pub use log::inner::StateSource;
 pub use log::read::ReadPlan;
 pub use log::rewrite::{BaseEntries, BaseSegment, Rewriter};
-pub use log::state::{Bounds, Captured, LogOptions, TermStart};
+pub use log::state::{CapturedState, LogBounds, LogOptions, TermStart};
+pub use log::transfer::{IncomingFiles, OutgoingFiles};
 pub use options::{DiskOptions, DiskTuning, Pump};
 pub use recovery::RecoveryProgress;
 pub use segment::SegmentInfo;
-pub use segment::ledger::Row;
+pub use segment::index_format::IndexEntry;
 pub use stats::{DiskActivity, DiskStats};
-pub use types::{Done, Entry, EntryId, Kind, LogKey, NotALogKey, Part, Want};
+pub use types::{
+    DoneCallback, Entry, EntryId, LogEntryKind, LogKey, ParseLogKeyError, SegmentPart,
+    TransferPosition,
+};
 pub use wal::group::PAYLOAD_BYTES_MAX;

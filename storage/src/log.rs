@@ -9,7 +9,6 @@
 
 mod age;
 pub(crate) mod base;
-pub(crate) mod files;
 pub(crate) mod import;
 pub(crate) mod inner;
 #[cfg(debug_assertions)]
@@ -20,18 +19,21 @@ pub(crate) mod rewrite;
 mod segment_writer;
 mod snapshot;
 pub(crate) mod state;
+pub(crate) mod transfer;
 
 use crate::commit_queue::Staged;
-use crate::copy_queue::Job;
+use crate::copy_queue::CopierJob;
 use crate::copy_runs::detach_payload;
 use crate::error::{AppendError, Damage, ReadError, WriteError};
 use crate::locks::MutexGuard;
 use crate::log::inner::{LogInner, StateSource};
-use crate::log::state::{Bounds, Captured, Dropped, LogOptions, State, TermStart, entry_length};
-use crate::segment::ledger::Row;
+use crate::log::state::{
+    CapturedState, DroppedSegments, LogBounds, LogOptions, LogState, TermStart, entry_length,
+};
+use crate::segment::index_format::IndexEntry;
 use crate::segment::{SegmentFile, SegmentInfo};
 use crate::wal::group::{Operation, PAYLOAD_BYTES_MAX, payload_checksum};
-use crate::{Done, Entry, EntryId, LogKey, bypass};
+use crate::{DoneCallback, Entry, EntryId, LogKey, bypass};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
@@ -48,7 +50,12 @@ impl fmt::Debug for Log {
 }
 
 impl LogInner {
-    pub fn stage(self: &Arc<Self>, operation: Operation, dropped: Dropped, done: Done) -> Staged {
+    pub fn stage(
+        self: &Arc<Self>,
+        operation: Operation,
+        dropped: DroppedSegments,
+        done: DoneCallback,
+    ) -> Staged {
         Staged {
             log: self.clone(),
             operation,
@@ -62,10 +69,10 @@ impl LogInner {
     /// Queues an operation that was just applied to the state.
     pub fn submit(
         self: &Arc<Self>,
-        state: &mut State,
+        state: &mut LogState,
         operation: Operation,
-        dropped: Dropped,
-        done: Done,
+        dropped: DroppedSegments,
+        done: DoneCallback,
     ) {
         self.release_backlog(state);
         let staged = self.stage(operation, dropped, done);
@@ -75,21 +82,21 @@ impl LogInner {
 
     /// Applies and queues a change that may drop segments or seal the active one. `describe` builds
     /// the WAL operation from the new state.
-    fn reshape(
+    fn change_segments(
         self: &Arc<Self>,
-        mut state: MutexGuard<'_, State>,
-        change: impl FnOnce(&mut State) -> Result<Dropped, ReadError>,
-        describe: impl FnOnce(&State) -> Operation,
-        done: Done,
+        mut state: MutexGuard<'_, LogState>,
+        change: impl FnOnce(&mut LogState) -> Result<DroppedSegments, ReadError>,
+        describe: impl FnOnce(&LogState) -> Operation,
+        done: DoneCallback,
     ) -> Result<(), WriteError> {
-        let growing = state.segments.last().filter(|s| !s.sealed);
-        let growing = growing.map(|s| s.file.clone());
+        let active = state.segments.last().filter(|s| !s.sealed);
+        let active = active.map(|s| s.file.clone());
         let changed = change(&mut state);
         let dropped = match changed {
             Ok(dropped) => dropped,
             Err(error) => {
                 drop(state);
-                return self.noted(Err(error)).map_err(WriteError::from);
+                return self.fence_on_damage(Err(error)).map_err(WriteError::from);
             }
         };
         #[cfg(debug_assertions)]
@@ -99,16 +106,16 @@ impl LogInner {
         drop(state);
         self.engine
             .copies
-            .push(growing.into_iter().map(Job::Seal).collect());
+            .push(active.into_iter().map(CopierJob::Seal).collect());
         Ok(())
     }
 
     fn capture<'a>(
         self: &Arc<Self>,
-        mut state: MutexGuard<'a, State>,
-        captured: Captured,
-        done: Done,
-    ) -> MutexGuard<'a, State> {
+        mut state: MutexGuard<'a, LogState>,
+        captured: CapturedState,
+        done: DoneCallback,
+    ) -> MutexGuard<'a, LogState> {
         state.capture(captured.applied, captured.state.clone());
         let operation = Operation::Capture {
             applied: captured.applied,
@@ -130,30 +137,33 @@ impl LogInner {
     /// Adds validated entries to the state.
     fn stage_entries(
         self: &Arc<Self>,
-        state: &mut State,
+        state: &mut LogState,
         entries: Vec<Entry>,
         checksums: Vec<u32>,
-        done: Done,
-    ) -> (Vec<Staged>, Vec<Job>) {
+        done: DoneCallback,
+    ) -> (Vec<Staged>, Vec<CopierJob>) {
         let mut staged = Vec::with_capacity(entries.len());
         let mut sealed = Vec::new();
         for (entry, payload_crc) in entries.into_iter().zip(checksums) {
             let mut file = None;
             if state.must_roll(&entry) {
-                sealed.extend(state.seal().map(Job::Seal));
+                sealed.extend(state.seal().map(CopierJob::Seal));
                 file = Some(self.next_segment(state, entry.id.index));
             }
             let new_segment = file.is_some();
-            staged.extend(file.as_ref().and_then(|file| self.begin(file)));
+            staged.extend(
+                file.as_ref()
+                    .and_then(|file| self.stage_segment_begin(file)),
+            );
             let tail = state.push(&entry, entry_length(&entry), payload_crc, file);
             staged.push(Staged {
                 log: self.clone(),
                 operation: Operation::Entry {
-                    row: tail.row,
+                    index_entry: tail.index_entry,
                     head: entry.head,
                     body: entry.body,
                     new_segment,
-                    placed: None,
+                    bypassed: None,
                 },
                 segment: Some(tail.file.clone()),
                 dropped: Vec::new(),
@@ -169,11 +179,11 @@ impl LogInner {
 
     /// Stages the operation that records a new segment's id, so that recovery finds the payloads
     /// that bypass the WAL.
-    fn begin(self: &Arc<Self>, segment: &Arc<SegmentFile>) -> Option<Staged> {
-        if !self.engine.places() {
+    fn stage_segment_begin(self: &Arc<Self>, segment: &Arc<SegmentFile>) -> Option<Staged> {
+        if !self.engine.is_bypass_enabled() {
             return None;
         }
-        segment.name();
+        segment.mark_recoverable();
         Some(Staged {
             log: self.clone(),
             operation: Operation::Begin {
@@ -188,14 +198,14 @@ impl LogInner {
         })
     }
 
-    pub fn next_segment(&self, state: &State, base_index: u64) -> Arc<SegmentFile> {
+    pub fn next_segment(&self, state: &LogState, base_index: u64) -> Arc<SegmentFile> {
         self.engine
             .new_segment(self.key, state.end_offset, base_index)
     }
 }
 
 /// Refuses entries that do not continue the log, before any of them is taken.
-fn check_entries(state: &State, entries: &[Entry]) -> Result<(), AppendError> {
+fn check_entries(state: &LogState, entries: &[Entry]) -> Result<(), AppendError> {
     let limit = PAYLOAD_BYTES_MAX;
     let (mut last, mut end_offset) = (state.last, state.end_offset);
     for entry in entries {
@@ -207,7 +217,7 @@ fn check_entries(state: &State, entries: &[Entry]) -> Result<(), AppendError> {
                 limit,
             });
         }
-        State::check_next(last, end_offset, entry)?;
+        LogState::check_next(last, end_offset, entry)?;
         last = Some(entry.id);
         end_offset += i64::from(entry.records);
     }
@@ -233,7 +243,7 @@ impl Log {
 
     // Inlined, so that a caller does not pay the cache misses of fields that it ignores.
     #[inline]
-    pub fn bounds(&self) -> Bounds {
+    pub fn bounds(&self) -> LogBounds {
         self.0.state.lock().bounds()
     }
 
@@ -241,7 +251,7 @@ impl Log {
     ///
     /// # Errors
     /// Nothing was appended, and `done` will not be called.
-    pub fn append(&self, mut entries: Vec<Entry>, done: Done) -> Result<(), AppendError> {
+    pub fn append(&self, mut entries: Vec<Entry>, done: DoneCallback) -> Result<(), AppendError> {
         if entries.is_empty() {
             done(Ok(()));
             return Ok(());
@@ -256,11 +266,11 @@ impl Log {
             .collect();
         let bytes: usize = entries
             .iter()
-            .filter(|e| e.kind == crate::Kind::Data)
+            .filter(|e| e.kind == crate::LogEntryKind::Data)
             .map(|e| e.head.len() + e.body.len())
             .sum();
         let engine = &self.0.engine;
-        let mut state = self.0.to_write()?;
+        let mut state = self.0.lock_for_write()?;
         check_entries(&state, &entries)?;
         let (staged, sealed) = self.0.stage_entries(&mut state, entries, checksums, done);
         engine.budget.charge(bytes);
@@ -275,14 +285,14 @@ impl Log {
     ///
     /// # Errors
     /// Nothing was dropped, and `done` will not be called.
-    pub fn truncate_after(&self, keep: Option<u64>, done: Done) -> Result<(), WriteError> {
-        let state = self.0.to_write()?;
-        let describe = |s: &State| Operation::Truncate {
+    pub fn truncate_after(&self, keep: Option<u64>, done: DoneCallback) -> Result<(), WriteError> {
+        let state = self.0.lock_for_write()?;
+        let describe = |s: &LogState| Operation::Truncate {
             keep,
             end_offset: Some(s.end_offset),
         };
         self.0
-            .reshape(state, |s| s.truncate(keep, None), describe, done)
+            .change_segments(state, |s| s.truncate(keep, None), describe, done)
     }
 
     /// Saves the owner's state for the next start, after everything appended before. Do this before
@@ -291,12 +301,16 @@ impl Log {
     ///
     /// # Errors
     /// Nothing was kept, and `done` will not be called.
-    pub fn save_state(&self, captured: Captured, done: Done) -> Result<(), WriteError> {
+    pub fn save_state(
+        &self,
+        captured: CapturedState,
+        done: DoneCallback,
+    ) -> Result<(), WriteError> {
         self.0.check_size(captured.state.len())?;
-        let state = self.0.to_write()?;
+        let state = self.0.lock_for_write()?;
         // A checkpoint or a snapshot may have brought a newer state. It is queued again: only what
         // is queued here is sure to be durable before a purge.
-        let newer = |known: &Captured| known.applied.index > captured.applied.index;
+        let newer = |known: &CapturedState| known.applied.index > captured.applied.index;
         let captured = state.captured.clone().filter(newer).unwrap_or(captured);
         drop(self.0.capture(state, captured, done));
         Ok(())
@@ -315,47 +329,47 @@ impl Log {
     ///
     /// # Errors
     /// Nothing was purged, and `done` will not be called.
-    pub fn purge_to(&self, upto: EntryId, done: Done) -> Result<(), WriteError> {
-        let state = self.0.to_write()?;
+    pub fn purge_to(&self, upto: EntryId, done: DoneCallback) -> Result<(), WriteError> {
+        let state = self.0.lock_for_write()?;
         if let Some(floor) = state.floor {
-            return self.settle(state, upto, floor, done);
+            return self.move_to_base(state, upto, floor, done);
         }
-        let describe = |s: &State| Operation::Purge {
+        let describe = |s: &LogState| Operation::Purge {
             upto,
             start_offset: Some(s.start_offset),
         };
         self.0
-            .reshape(state, |s| s.purge(upto, None), describe, done)
+            .change_segments(state, |s| s.purge(upto, None), describe, done)
     }
 
-    fn settle(
+    fn move_to_base(
         &self,
-        state: MutexGuard<'_, State>,
+        state: MutexGuard<'_, LogState>,
         upto: EntryId,
         floor: i64,
-        done: Done,
+        done: DoneCallback,
     ) -> Result<(), WriteError> {
-        let upto = state.base_point(upto);
-        let change = |s: &mut State| Ok(s.settle(upto, floor));
-        let describe = |_: &State| Operation::Settle { upto, floor };
-        self.0.reshape(state, change, describe, done)
+        let upto = state.last_purgeable(upto);
+        let change = |s: &mut LogState| Ok(s.move_to_base(upto, floor));
+        let describe = |_: &LogState| Operation::MoveToBase { upto, floor };
+        self.0.change_segments(state, change, describe, done)
     }
 
     /// Drops the base's segments below the floor; true if there are any, and `done` will be called.
     ///
     /// # Errors
     /// Nothing was dropped, and `done` will not be called.
-    pub fn drop_below_floor(&self, done: Done) -> Result<bool, WriteError> {
-        let state = self.0.to_write()?;
+    pub fn drop_below_floor(&self, done: DoneCallback) -> Result<bool, WriteError> {
+        let state = self.0.lock_for_write()?;
         let Some(floor) = state.floor else {
             return Ok(false);
         };
         if state.base.iter().all(|s| s.next_offset > floor) {
             return Ok(false);
         }
-        let change = |s: &mut State| Ok(s.settle(None, floor));
-        let describe = |_: &State| Operation::Settle { upto: None, floor };
-        self.0.reshape(state, change, describe, done)?;
+        let change = |s: &mut LogState| Ok(s.move_to_base(None, floor));
+        let describe = |_: &LogState| Operation::MoveToBase { upto: None, floor };
+        self.0.change_segments(state, change, describe, done)?;
         Ok(true)
     }
 
@@ -363,9 +377,9 @@ impl Log {
     ///
     /// # Errors
     /// Nothing was saved, and `done` will not be called.
-    pub fn save_vote(&self, vote: Bytes, done: Done) -> Result<(), WriteError> {
+    pub fn save_vote(&self, vote: Bytes, done: DoneCallback) -> Result<(), WriteError> {
         self.0.check_size(vote.len())?;
-        let mut state = self.0.to_write()?;
+        let mut state = self.0.lock_for_write()?;
         state.vote = Some(vote.clone());
         self.0
             .submit(&mut state, Operation::Vote(vote), Vec::new(), done);
@@ -377,8 +391,8 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::save_vote`].
-    pub fn rewrite_vote(&self, done: Done) -> Result<bool, WriteError> {
-        let mut state = self.0.to_write()?;
+    pub fn rewrite_vote(&self, done: DoneCallback) -> Result<bool, WriteError> {
+        let mut state = self.0.lock_for_write()?;
         let Some(vote) = state.vote.clone() else {
             return Ok(false);
         };
@@ -392,9 +406,9 @@ impl Log {
     }
 
     /// The index entry at a Raft index, if it is present and can be read.
-    pub fn entry_row(&self, index: u64) -> Option<Row> {
-        let row = self.0.state.lock().row(index);
-        self.0.known(row).flatten()
+    pub fn index_entry(&self, index: u64) -> Option<IndexEntry> {
+        let index_entry = self.0.state.lock().index_entry(index);
+        self.0.ok_or_fence(index_entry).flatten()
     }
 
     /// The last control entry of this subtype at or before the index `upto`.
@@ -402,8 +416,9 @@ impl Log {
         let state = self.0.state.lock();
         let mut entries = state.control.range(..=upto).rev();
         entries.find_map(|(index, body)| {
-            let row = state.row(*index).ok()??;
-            (row.kind == crate::Kind::Control(number)).then(|| (row.id(), body.clone()))
+            let index_entry = state.index_entry(*index).ok()??;
+            (index_entry.kind == crate::LogEntryKind::Control(number))
+                .then(|| (index_entry.id(), body.clone()))
         })
     }
 
@@ -429,7 +444,7 @@ impl Log {
 
     /// Whether the disk's pending writes take several times their memory budget. Callers should
     /// then refuse appends that can be retried.
-    pub fn is_swamped(&self) -> bool {
+    pub fn is_over_hard_limit(&self) -> bool {
         self.0.engine.budget.is_over_hard_limit()
     }
 
@@ -439,7 +454,7 @@ impl Log {
         self.0.is_heavy()
     }
 
-    /// Whether to refuse an append that can be sent again. Like [`Log::is_swamped`], except that light logs with little in
+    /// Whether to refuse an append that can be sent again. Like [`Log::is_over_hard_limit`], except that light logs with little in
     /// memory have a higher limit.
     pub fn should_refuse_append(&self) -> bool {
         let engine = &self.0.engine;
@@ -448,7 +463,7 @@ impl Log {
                 .budget
                 .exempts_from_hard_limit(self.0.state.lock().uncopied_bytes())
         };
-        self.is_swamped() && (self.is_heavy() || !is_exempt())
+        self.is_over_hard_limit() && (self.is_heavy() || !is_exempt())
     }
 
     /// False if an append of so many bytes should wait until its disk is not [saturated](crate::Disk::is_saturated). Small
@@ -467,7 +482,7 @@ impl Log {
         self.0
             .engine
             .copies
-            .push(sealed.into_iter().map(Job::Seal).collect());
+            .push(sealed.into_iter().map(CopierJob::Seal).collect());
     }
 
     /// The damage because of which the log serves nothing, if there is any.
@@ -476,7 +491,7 @@ impl Log {
     }
 
     /// The owner's state as of the last checkpoint or snapshot.
-    pub fn recovered_state(&self) -> Option<Captured> {
+    pub fn recovered_state(&self) -> Option<CapturedState> {
         self.0.state.lock().captured.clone()
     }
 

@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 pub const ALIGNMENT: usize = 4096;
 
 /// The unit in which [`Mapped::load_once`] loads.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 struct FileMap {
@@ -59,9 +59,9 @@ enum View {
 pub struct Mapped(View);
 
 /// Keeps the map alive for as long as a slice of it is.
-struct Shared(Arc<FileMap>);
+struct MapOwner(Arc<FileMap>);
 
-impl AsRef<[u8]> for Shared {
+impl AsRef<[u8]> for MapOwner {
     fn as_ref(&self) -> &[u8] {
         &self.0.map
     }
@@ -88,7 +88,7 @@ impl Mapped {
         // length may change while mapped, but nobody reads them: readers slice below a length that was
         // published with Release after the write.
         let map = unsafe { MmapOptions::new().len(len).map(file)? };
-        let words = len.div_ceil(PIECE_BYTES * 64);
+        let words = len.div_ceil(CHUNK_BYTES * 64);
         let read = (0..words).map(|_| AtomicU64::new(0)).collect();
         Ok(Self(View::Map(Arc::new(FileMap {
             map,
@@ -105,7 +105,7 @@ impl Mapped {
     /// A slice that keeps the view alive.
     pub fn slice(&self, range: Range<usize>) -> Bytes {
         match &self.0 {
-            View::Map(map) => Bytes::from_owner(Shared(map.clone())).slice(range),
+            View::Map(map) => Bytes::from_owner(MapOwner(map.clone())).slice(range),
             View::Memory(bytes) => bytes.slice(range),
         }
     }
@@ -163,11 +163,11 @@ impl Mapped {
             return Ok(());
         };
         let end = range.end.min(file.map.len());
-        for piece in range.start / PIECE_BYTES..end.div_ceil(PIECE_BYTES) {
-            let (word, bit) = (&file.read[piece / 64], 1 << (piece % 64));
+        for chunk in range.start / CHUNK_BYTES..end.div_ceil(CHUNK_BYTES) {
+            let (word, bit) = (&file.read[chunk / 64], 1 << (chunk % 64));
             if word.load(Ordering::Relaxed) & bit == 0 {
-                let from = piece * PIECE_BYTES;
-                self.load(from..(from + PIECE_BYTES).min(file.map.len()))?;
+                let from = chunk * CHUNK_BYTES;
+                self.load(from..(from + CHUNK_BYTES).min(file.map.len()))?;
                 word.fetch_or(bit, Ordering::Relaxed);
             }
         }
@@ -183,7 +183,7 @@ unsafe extern "C" {
 ///
 /// # Errors
 /// As `sync_file_range(2)`.
-pub fn begin_sync(file: &File, range: &Range<u64>) -> io::Result<()> {
+pub fn start_writeback(file: &File, range: &Range<u64>) -> io::Result<()> {
     const SYNC_FILE_RANGE_WRITE: u32 = 2;
     // To the kernel, a length of 0 means the rest of the file.
     if range.is_empty() {
@@ -195,8 +195,8 @@ pub fn begin_sync(file: &File, range: &Range<u64>) -> io::Result<()> {
         number(range.end.saturating_sub(range.start))?,
     );
     // SAFETY: no memory is passed, and the descriptor is open for as long as `file` is borrowed.
-    let answer = unsafe { sync_file_range(file.as_raw_fd(), from, length, SYNC_FILE_RANGE_WRITE) };
-    if answer == 0 {
+    let result = unsafe { sync_file_range(file.as_raw_fd(), from, length, SYNC_FILE_RANGE_WRITE) };
+    if result == 0 {
         Ok(())
     } else {
         Err(io::Error::last_os_error())
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_is_an_error_and_no_signal() {
+    fn loading_a_truncated_range_is_an_error_and_no_signal() {
         let file = written(&[7; 200_000]);
         let map = Mapped::file(&file, 200_000).unwrap();
         map.load(0..200_000).unwrap();

@@ -32,7 +32,7 @@ pub struct DiskOptions {
     pub reserve_bytes: u64,
     /// The minimum size of a write to one segment that bypasses the WAL, once
     /// [`crate::Disk::enable_wal_bypass`] was called.
-    pub placed_bytes_min: u64,
+    pub bypass_bytes_min: u64,
     /// Segments open at once; each may take two descriptors and two maps.
     pub open_segments_max: usize,
     pub pump: Pump,
@@ -54,7 +54,7 @@ impl Default for DiskOptions {
             checkpoint_every: Duration::from_secs(10),
             tail_budget_bytes: 32 << 20,
             reserve_bytes: 256 << 20,
-            placed_bytes_min: 64 << 10,
+            bypass_bytes_min: 64 << 10,
             open_segments_max: OPEN_SEGMENTS_MAX,
             pump: Pump::Threads,
         }

@@ -5,25 +5,25 @@
 //! all. Recovering twice gives the same result. `wal::reader` distinguishes a torn tail from
 //! corruption, and `bypassed` handles payloads that are only in their segments.
 
-mod placed;
+mod bypassed;
 mod replay;
 mod short_files;
 
 pub use replay::RecoveryProgress;
 
-use crate::checkpoint::format::Head;
-use crate::engine::{Engine, Resume};
+use crate::checkpoint::format::CheckpointFile;
+use crate::engine::{Engine, ResumePoint};
 use crate::error::OpenError;
 use crate::identity::{DiskIdentity, read_file};
 use crate::log::inner::{LogInner, Logs};
-use crate::log::state::State;
+use crate::log::state::LogState;
 use crate::recovery::replay::Replay;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::Vfs;
 use crate::wal::active::{self, ActiveWalRecorder};
 use crate::wal::pool::{UsedWalFile, WalFilePool};
-use crate::wal::reader::{Chain, Found, WalFiles, io_error};
-use crate::wal::{Position, WalFolder};
+use crate::wal::reader::{GroupChain, LocatedGroup, WalFiles, io_error};
+use crate::wal::{WalDirectory, WalPosition};
 use crate::workers::Workers;
 use crate::{DiskOptions, DiskTuning, checkpoint};
 use bytes::Bytes;
@@ -34,16 +34,16 @@ use tracing::{info, warn};
 
 /// The checkpoint, and the WAL groups from its position on.
 struct DiskScan {
-    head: Option<Head>,
-    from: Position,
+    checkpoint: Option<CheckpointFile>,
+    from: WalPosition,
     files: WalFiles,
-    chain: Chain,
+    chain: GroupChain,
 }
 
 impl DiskScan {
     fn read(fs: &Arc<dyn Vfs>, root: &Path, disk: u128) -> Result<Self, OpenError> {
         let path = root.join(checkpoint::FILE);
-        let head = match read_file(fs, &path, checkpoint::BYTES_MAX)
+        let checkpoint = match read_file(fs, &path, checkpoint::BYTES_MAX)
             .map_err(|e| OpenError::reading(&path, e))?
         {
             None => None,
@@ -53,29 +53,29 @@ impl DiskScan {
                     position: 0,
                     what: "the checkpoint does not match its checksum".into(),
                 };
-                Some(Head::decode(&bytes, disk).ok_or_else(damaged)?)
+                Some(CheckpointFile::decode(&bytes, disk).ok_or_else(damaged)?)
             }
         };
         let files = WalFiles::list(fs, root, disk)?;
-        let from = head.as_ref().map_or(
-            Position {
+        let from = checkpoint.as_ref().map_or(
+            WalPosition {
                 sequence: 1,
-                ..Position::default()
+                ..WalPosition::default()
             },
             |h| h.position,
         );
-        let chain = files.sound_chain(from)?;
+        let chain = files.valid_chain(from)?;
         Ok(Self {
-            head,
+            checkpoint,
             from,
             files,
             chain,
         })
     }
 
-    fn resume(&self, folder: Arc<WalFolder>) -> Result<Resume, OpenError> {
+    fn resume(&self, folder: Arc<WalDirectory>) -> Result<ResumePoint, OpenError> {
         let Self {
-            head,
+            checkpoint,
             from,
             files,
             chain,
@@ -83,7 +83,7 @@ impl DiskScan {
         let last_op = chain.groups.last().map_or(0, |g| {
             (g.header.first_op + u64::from(g.header.operations)).saturating_sub(1)
         });
-        let next_op = last_op.max(head.as_ref().map_or(0, |h| h.last_op)) + 1;
+        let next_op = last_op.max(checkpoint.as_ref().map_or(0, |h| h.last_op)) + 1;
         let needed = files.numbers.iter().filter(|n| **n >= from.file);
         // A checkpoint may point at a file that was never created. The next recovery would not read a
         // file with a lower number.
@@ -93,10 +93,10 @@ impl DiskScan {
             Ok(UsedWalFile { number, bytes })
         });
         let used = used.collect::<Result<_, OpenError>>()?;
-        Ok(Resume {
+        Ok(ResumePoint {
             next_op,
             // Until the first group is written, a checkpoint points at the file that will get it.
-            position: Position {
+            position: WalPosition {
                 sequence: chain.end.sequence,
                 file: next_number,
                 at: BLOCK_BYTES as u64,
@@ -119,13 +119,16 @@ pub(crate) fn recover(
     let path = root.join(checkpoint::FILE);
     let scan = DiskScan::read(&fs, root, identity.id)?;
     let DiskScan {
-        head, files, chain, ..
+        checkpoint,
+        files,
+        chain,
+        ..
     } = &scan;
-    let is_new = head.is_none() && chain.groups.is_empty();
+    let is_new = checkpoint.is_none() && chain.groups.is_empty();
     if is_new {
-        refuse_forgotten_logs(&fs, root)?;
+        refuse_orphaned_logs(&fs, root)?;
     }
-    let folder = Arc::new(WalFolder {
+    let folder = Arc::new(WalDirectory {
         fs: fs.clone(),
         dir: root.join("wal"),
         disk: identity.id,
@@ -143,9 +146,9 @@ pub(crate) fn recover(
         make_durable(&engine, files, last)?;
     }
     let chain = &chain.groups;
-    let states = match head {
+    let states = match checkpoint {
         None => Vec::new(),
-        Some(head) => head.logs(&engine).ok_or_else(|| OpenError::Corrupt {
+        Some(checkpoint) => checkpoint.logs(&engine).ok_or_else(|| OpenError::Corrupt {
             path: path.clone(),
             position: 0,
             what: "the checkpoint's logs do not decode".into(),
@@ -173,7 +176,7 @@ pub(crate) fn recover(
 
 /// Frees the files and the memory that the recovered logs do not need.
 fn clean_up(engine: &Engine, logs: &Logs, scan: &DiskScan) -> Result<(), OpenError> {
-    sweep(engine, logs);
+    remove_unreferenced_files(engine, logs);
     logs.values().for_each(|log| detach(&mut log.state.lock()));
     for number in scan.files.numbers.iter().filter(|n| **n < scan.from.file) {
         let path = scan.files.path(*number);
@@ -186,7 +189,7 @@ fn clean_up(engine: &Engine, logs: &Logs, scan: &DiskScan) -> Result<(), OpenErr
 }
 
 /// Copies what a log keeps of replayed operations. Each slice would keep its whole WAL group in memory.
-fn detach(state: &mut State) {
+fn detach(state: &mut LogState) {
     let captured = state.captured.as_mut().map(|captured| &mut captured.state);
     for bytes in state.vote.iter_mut().chain(captured) {
         *bytes = Bytes::copy_from_slice(bytes);
@@ -196,13 +199,13 @@ fn detach(state: &mut State) {
 /// Writes the last group again. Its first write may have failed although its bytes can still be
 /// read, from a cache of the kernel or the disk: they would not be durable. One group is in flight
 /// at a time, so all others were durable before it was begun.
-fn make_durable(engine: &Engine, files: &WalFiles, last: &Found) -> Result<(), OpenError> {
+fn make_durable(engine: &Engine, files: &WalFiles, last: &LocatedGroup) -> Result<(), OpenError> {
     let path = files.path(last.file);
     match files.bytes(last)? {
         Some(bytes) => engine
             .wal_files
             .folder
-            .write_again(last.file, last.at, &bytes)
+            .rewrite(last.file, last.at, &bytes)
             .map_err(io_error("write", &path)),
         None => Ok(()),
     }
@@ -210,7 +213,7 @@ fn make_durable(engine: &Engine, files: &WalFiles, last: &Found) -> Result<(), O
 
 /// Refuses log files in a directory that has neither a checkpoint nor WAL groups, because nothing
 /// describes their contents.
-fn refuse_forgotten_logs(fs: &Arc<dyn Vfs>, root: &Path) -> Result<(), OpenError> {
+fn refuse_orphaned_logs(fs: &Arc<dyn Vfs>, root: &Path) -> Result<(), OpenError> {
     let dir = root.join("logs");
     let names = fs.read_dir(&dir).map_err(io_error("list", &dir))?;
     let holds = |name: &String| {
@@ -229,7 +232,7 @@ fn refuse_forgotten_logs(fs: &Arc<dyn Vfs>, root: &Path) -> Result<(), OpenError
 
 /// Removes segment files that no log knows: a crash leaves them if it comes after the files are
 /// created and before an operation names them.
-fn sweep(engine: &Engine, logs: &Logs) {
+fn remove_unreferenced_files(engine: &Engine, logs: &Logs) {
     let dir = engine.root.join("logs");
     let Ok(names) = engine.fs.read_dir(&dir) else {
         return;
@@ -243,7 +246,7 @@ fn sweep(engine: &Engine, logs: &Logs) {
         let state = log.state.lock();
         let keep: HashSet<PathBuf> = state
             .all_segments()
-            .flat_map(|s| [s.file.log_path.clone(), s.file.ledger_path.clone()])
+            .flat_map(|s| [s.file.log_path.clone(), s.file.index_path.clone()])
             .collect();
         if state.fenced.is_some() {
             continue;

@@ -6,7 +6,7 @@
 use crate::SegmentInfo;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Policy {
+pub struct RetentionPolicy {
     pub max_bytes: Option<u64>,
     pub max_age_ms: Option<i64>,
 }
@@ -14,21 +14,21 @@ pub struct Policy {
 /// The log's start offset after dropping the expired segments; `None` if none has expired. A
 /// segment, even the active one, expires by age when its newest record is too old. It expires by
 /// size only if the remaining segments still hold `max_bytes`.
-pub fn expired(segments: &[SegmentInfo], policy: Policy, now_ms: i64) -> Option<i64> {
+pub fn expired(segments: &[SegmentInfo], policy: RetentionPolicy, now_ms: i64) -> Option<i64> {
     let by_age = segments.iter().take_while(|s| is_old(s, policy, now_ms));
-    let by_size = too_much(segments, policy);
+    let by_size = count_over_size(segments, policy);
     let drop = by_age.count().max(by_size);
     drop.checked_sub(1).map(|last| segments[last].next_offset)
 }
 
-fn is_old(segment: &SegmentInfo, policy: Policy, now_ms: i64) -> bool {
+fn is_old(segment: &SegmentInfo, policy: RetentionPolicy, now_ms: i64) -> bool {
     // A segment of unknown age stays.
     policy.max_age_ms.is_some_and(|age| {
         segment.max_timestamp >= 0 && now_ms.saturating_sub(segment.max_timestamp) > age
     })
 }
 
-fn too_much(segments: &[SegmentInfo], policy: Policy) -> usize {
+fn count_over_size(segments: &[SegmentInfo], policy: RetentionPolicy) -> usize {
     let Some(max_bytes) = policy.max_bytes else {
         return 0;
     };
@@ -36,9 +36,9 @@ fn too_much(segments: &[SegmentInfo], policy: Policy) -> usize {
     segments
         .iter()
         .take_while(|s| {
-            let goes = s.sealed && left.saturating_sub(s.bytes) >= max_bytes;
+            let expires = s.sealed && left.saturating_sub(s.bytes) >= max_bytes;
             left = left.saturating_sub(s.bytes);
-            goes
+            expires
         })
         .count()
 }
@@ -72,15 +72,15 @@ mod tests {
         ]
     }
 
-    fn age(ms: i64) -> Policy {
-        Policy {
+    fn age(ms: i64) -> RetentionPolicy {
+        RetentionPolicy {
             max_age_ms: Some(ms),
             max_bytes: None,
         }
     }
 
-    fn size(bytes: u64) -> Policy {
-        Policy {
+    fn size(bytes: u64) -> RetentionPolicy {
+        RetentionPolicy {
             max_age_ms: None,
             max_bytes: Some(bytes),
         }
@@ -88,7 +88,10 @@ mod tests {
 
     #[test]
     fn without_a_policy_everything_stays() {
-        assert_eq!(expired(&three(), Policy::default(), i64::MAX), None);
+        assert_eq!(
+            expired(&three(), RetentionPolicy::default(), i64::MAX),
+            None
+        );
         assert_eq!(expired(&[], age(0), 0), None);
     }
 

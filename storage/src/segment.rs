@@ -10,23 +10,25 @@
 //! `log::state` knows which entries belong to the log. `copier` and `checkpoint` decide when to
 //! write and sync.
 
+mod bypass;
+mod index;
+pub(crate) mod index_format;
 pub(crate) mod last_write;
-pub(crate) mod ledger;
 pub(crate) mod open_files;
 mod page_cache;
 mod payloads;
-mod placed;
-mod rows;
 mod writeback;
 
+pub(crate) use index::SegmentIndex;
 pub(crate) use payloads::load;
-pub(crate) use rows::Ledger;
 
 use crate::error::{Damage, ReadError};
-use crate::segment::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
+use crate::segment::index_format::{
+    INDEX_ENTRY_BYTES, IndexEntry, IndexHeader, IndexLayout, index_seed,
+};
 use crate::segment::open_files::OpenFiles;
 use crate::types::BLOCK_BYTES;
-use crate::vfs::{Mapped, Open, Vfs, VfsFile, is_shortage};
+use crate::vfs::{Mapped, OpenFlags, Vfs, VfsFile, is_shortage};
 use crate::{EntryId, LogKey};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -40,9 +42,9 @@ use std::time::SystemTime;
 /// Space is reserved in doubling steps, so that an idle log holds little and a busy one allocates
 /// rarely.
 const LOG_STEP_BYTES: Range<u64> = 64 << 10..16 << 20;
-const LEDGER_STEP_BYTES: Range<u64> = 4 << 10..1 << 20;
+const INDEX_STEP_BYTES: Range<u64> = 4 << 10..1 << 20;
 /// The minimum size of a writeback. Shorter ones keep a disk busy with many small writes.
-pub(crate) const BEGIN_SYNC_BYTES: u64 = 64 << 10;
+pub(crate) const WRITEBACK_BYTES_MIN: u64 = 64 << 10;
 
 /// A segment as retention and its owner see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,16 +65,16 @@ pub struct SegmentInfo {
 
 /// An entry to be copied to its segment.
 #[derive(Debug)]
-pub(crate) struct Copy {
+pub(crate) struct PendingCopy {
     pub segment: Arc<SegmentFile>,
-    pub row: Row,
+    pub index_entry: IndexEntry,
     pub head: Bytes,
     pub body: Bytes,
 }
 
 /// What a write left to be synced.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Written {
+pub(crate) struct WriteOutcome {
     /// The files are new, so their directory needs a sync too.
     pub created: bool,
     /// The segment was clean before.
@@ -84,12 +86,12 @@ type File = Arc<dyn VfsFile>;
 #[derive(Debug, Default)]
 struct Handles {
     log: Option<Arc<dyn VfsFile>>,
-    ledger: Option<Arc<dyn VfsFile>>,
+    index_file: Option<Arc<dyn VfsFile>>,
     writable: bool,
     log_allocated: u64,
-    ledger_allocated: u64,
+    index_allocated: u64,
     log_map: Option<Mapped>,
-    ledger_map: Option<Mapped>,
+    index_map: Option<Mapped>,
     /// [`OpenFiles`] has the segment in its queue.
     is_registered: bool,
     /// The files were closed with unsynced writes. A sync through new descriptors could miss their loss.
@@ -110,12 +112,12 @@ pub(crate) struct SegmentFile {
     pub base_offset: i64,
     pub base_index: u64,
     pub log_path: PathBuf,
-    pub ledger_path: PathBuf,
+    pub index_path: PathBuf,
     fs: Arc<dyn Vfs>,
     open_files: Arc<OpenFiles>,
     /// The number of entries whose payload and index entry are in the files. Stored with `Release`
     /// after both are written.
-    written_rows: AtomicU64,
+    written_entries: AtomicU64,
     written_bytes: AtomicU64,
     /// The end of the `.log`. It exceeds `written_bytes` while bypassed payloads wait for their
     /// index entries.
@@ -125,23 +127,23 @@ pub(crate) struct SegmentFile {
     /// A synchronous write failed. Set while `writer` is held.
     sync_failed: AtomicBool,
     /// Whether the files' directory entries are known to be durable.
-    listed: AtomicBool,
-    named: AtomicBool,
-    found_bytes: AtomicU64,
-    /// See [`Self::leave_unchecked`].
-    unchecked_rows: AtomicU64,
+    names_synced: AtomicBool,
+    recoverable: AtomicBool,
+    bytes_at_open: AtomicU64,
+    /// See [`Self::mark_unchecked`].
+    unchecked_entries: AtomicU64,
     /// The position up to which writeback has been started.
-    begun_bytes: AtomicU64,
+    writeback_bytes: AtomicU64,
     /// The entry count when [`Self::start_writeback`] was last called.
-    begun_rows: AtomicU64,
+    writeback_entries: AtomicU64,
     /// The entry count in the checkpoint when the disk was opened.
-    inherited_rows: u64,
+    inherited_entries: u64,
     inherited_bytes: u64,
     checked: Mutex<Vec<u64>>,
     /// The index's layout, once its header has been read.
-    layout: OnceLock<Layout>,
+    layout: OnceLock<IndexLayout>,
     /// The entry count once the segment is complete; `u64::MAX` until it is sealed.
-    final_rows: AtomicU64,
+    final_entries: AtomicU64,
     dropped: AtomicBool,
     dirty: AtomicBool,
     /// A write is under way that will make it dirty: its files must stay open. Changed under `handles`.
@@ -154,12 +156,12 @@ pub(crate) struct SegmentFile {
 
 /// A segment's identity and initial contents.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Origin {
+pub(crate) struct SegmentOrigin {
     pub id: u64,
     pub base_offset: i64,
     pub base_index: u64,
     /// The entries and bytes that its files already hold.
-    pub rows: u64,
+    pub entry_count: u64,
     pub bytes: u64,
 }
 
@@ -169,7 +171,7 @@ impl SegmentFile {
         open_files: Arc<OpenFiles>,
         dir: &Path,
         key: LogKey,
-        origin: Origin,
+        origin: SegmentOrigin,
     ) -> Arc<Self> {
         // Kafka's own tools take the first offset from the name up to the first dot.
         let stem = format!("{:020}.{:016x}", origin.base_offset, origin.id);
@@ -179,25 +181,25 @@ impl SegmentFile {
             base_offset: origin.base_offset,
             base_index: origin.base_index,
             log_path: dir.join(format!("{stem}.log")),
-            ledger_path: dir.join(format!("{stem}.idx")),
+            index_path: dir.join(format!("{stem}.idx")),
             fs,
             open_files,
-            written_rows: AtomicU64::new(origin.rows),
+            written_entries: AtomicU64::new(origin.entry_count),
             written_bytes: AtomicU64::new(origin.bytes),
             stored_bytes: AtomicU64::new(origin.bytes),
             writer: Mutex::default(),
             sync_failed: AtomicBool::new(false),
-            listed: AtomicBool::new(false),
-            named: AtomicBool::new(false),
-            found_bytes: AtomicU64::new(0),
-            unchecked_rows: AtomicU64::new(origin.rows),
-            begun_bytes: AtomicU64::new(origin.bytes),
-            begun_rows: AtomicU64::new(origin.rows),
-            inherited_rows: origin.rows,
+            names_synced: AtomicBool::new(false),
+            recoverable: AtomicBool::new(false),
+            bytes_at_open: AtomicU64::new(0),
+            unchecked_entries: AtomicU64::new(origin.entry_count),
+            writeback_bytes: AtomicU64::new(origin.bytes),
+            writeback_entries: AtomicU64::new(origin.entry_count),
+            inherited_entries: origin.entry_count,
             inherited_bytes: origin.bytes,
             checked: Mutex::default(),
             layout: OnceLock::new(),
-            final_rows: AtomicU64::new(u64::MAX),
+            final_entries: AtomicU64::new(u64::MAX),
             dropped: AtomicBool::new(false),
             dirty: AtomicBool::new(false),
             writing: AtomicBool::new(false),
@@ -210,24 +212,24 @@ impl SegmentFile {
 
     /// The entries and bytes that were in the files when the disk was opened.
     pub fn inherited(&self) -> (u64, u64) {
-        (self.inherited_rows, self.inherited_bytes)
+        (self.inherited_entries, self.inherited_bytes)
     }
 
     /// When an entry was last written, or the files were trimmed.
     pub fn modified(&self) -> io::Result<SystemTime> {
-        self.fs.modified(&self.ledger_path)
+        self.fs.modified(&self.index_path)
     }
 
-    pub fn written_rows(&self) -> u64 {
-        self.written_rows.load(Ordering::Acquire)
+    pub fn written_entries(&self) -> u64 {
+        self.written_entries.load(Ordering::Acquire)
     }
 
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes.load(Ordering::Acquire)
     }
 
-    pub fn holds(&self, row: &Row) -> bool {
-        row.index - self.base_index < self.written_rows()
+    pub fn holds(&self, index_entry: &IndexEntry) -> bool {
+        index_entry.index - self.base_index < self.written_entries()
     }
 
     pub fn is_dropped(&self) -> bool {
@@ -235,25 +237,28 @@ impl SegmentFile {
     }
 
     /// From now on nothing is written to the segment, and its files may be removed.
-    pub fn drop_files_later(&self) {
+    pub fn mark_dropped(&self) {
         self.dropped.store(true, Ordering::Release);
     }
 
     /// Fixes the segment's final entry count.
-    pub fn seal(&self, rows: u64) {
+    pub fn seal(&self, entry_count: u64) {
         // Only the first seal counts. A later truncation removes entries, but they are staged and
         // will still be written.
-        let _ =
-            self.final_rows
-                .compare_exchange(u64::MAX, rows, Ordering::AcqRel, Ordering::Acquire);
+        let _ = self.final_entries.compare_exchange(
+            u64::MAX,
+            entry_count,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
     }
 
     pub fn is_sealed(&self) -> bool {
-        self.final_rows.load(Ordering::Acquire) != u64::MAX
+        self.final_entries.load(Ordering::Acquire) != u64::MAX
     }
 
     fn is_complete(&self) -> bool {
-        self.written_rows() >= self.final_rows.load(Ordering::Acquire)
+        self.written_entries() >= self.final_entries.load(Ordering::Acquire)
     }
 
     pub fn is_dirty(&self) -> bool {
@@ -264,41 +269,49 @@ impl SegmentFile {
     ///
     /// # Errors
     /// As the file system's; on a full disk the same entries can be tried again.
-    pub fn write(self: &Arc<Self>, copies: &[Copy]) -> io::Result<Written> {
-        self.alone(|| self.write_pinned(copies))
+    pub fn write(self: &Arc<Self>, copies: &[PendingCopy]) -> io::Result<WriteOutcome> {
+        self.with_writer_lock(|| self.write_pinned(copies))
     }
 
     /// Runs `write` as the only writer. Files that it opens stay open until it returns.
-    fn alone<T>(&self, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    fn with_writer_lock<T>(&self, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let _writer = self.writer.lock();
         let outcome = write();
         self.writing.store(false, Ordering::Release);
         outcome
     }
 
-    fn write_pinned(self: &Arc<Self>, copies: &[Copy]) -> io::Result<Written> {
+    fn write_pinned(self: &Arc<Self>, copies: &[PendingCopy]) -> io::Result<WriteOutcome> {
         let (Some(first), Some(last)) = (copies.first(), copies.last()) else {
-            return Ok(Written::default());
+            return Ok(WriteOutcome::default());
         };
-        let ordinal = first.row.index - self.base_index;
+        let ordinal = first.index_entry.index - self.base_index;
         assert_eq!(
             ordinal,
-            self.written_rows(),
+            self.written_entries(),
             "copies of a segment come in the order of their entries"
         );
-        let rows = ordinal + copies.len() as u64;
-        let (log, ledger, created) = self.make_room(last.row.end_position(), rows)?;
+        let entry_count = ordinal + copies.len() as u64;
+        let (log, index_file, created) =
+            self.open_and_reserve(last.index_entry.end_position(), entry_count)?;
         self.write_payloads(&*log, copies)?;
-        ledger.write_all_at(&[IoSlice::new(&self.ledger_bytes(copies, ordinal))], {
-            if ordinal == 0 { 0 } else { row_at(ordinal) }
-        })?;
+        index_file.write_all_at(
+            &[IoSlice::new(&self.encode_index_entries(copies, ordinal))],
+            {
+                if ordinal == 0 {
+                    0
+                } else {
+                    entry_position(ordinal)
+                }
+            },
+        )?;
         // Marked after the bytes are written: a sync that clears the mark earlier does not cover
         // them.
         let newly_dirty = !self.dirty.swap(true, Ordering::AcqRel);
         self.written_bytes
-            .store(last.row.end_position(), Ordering::Release);
-        self.written_rows.store(rows, Ordering::Release);
-        Ok(Written {
+            .store(last.index_entry.end_position(), Ordering::Release);
+        self.written_entries.store(entry_count, Ordering::Release);
+        Ok(WriteOutcome {
             created,
             newly_dirty,
         })
@@ -306,11 +319,12 @@ impl SegmentFile {
 
     /// Writes the payloads that are not in the `.log` yet. Those that bypassed the WAL in an
     /// earlier run are empty here.
-    fn write_payloads(&self, log: &dyn VfsFile, copies: &[Copy]) -> io::Result<()> {
+    fn write_payloads(&self, log: &dyn VfsFile, copies: &[PendingCopy]) -> io::Result<()> {
         let stored = self.stored_bytes.load(Ordering::Relaxed);
-        let lacks =
-            |c: &Copy| c.row.position >= stored && !(c.head.is_empty() && c.body.is_empty());
-        let data: Vec<&Copy> = copies.iter().filter(|c| c.row.length > 0).collect();
+        let lacks = |c: &PendingCopy| {
+            c.index_entry.position >= stored && !(c.head.is_empty() && c.body.is_empty())
+        };
+        let data: Vec<&PendingCopy> = copies.iter().filter(|c| c.index_entry.length > 0).collect();
         for run in data.chunk_by(|a, b| lacks(a) == lacks(b)) {
             if !lacks(run[0]) {
                 continue;
@@ -320,21 +334,21 @@ impl SegmentFile {
                 .flat_map(|c| [IoSlice::new(&c.head), IoSlice::new(&c.body)])
                 .filter(|part| !part.is_empty())
                 .collect();
-            log.write_all_at(&parts, run[0].row.position)?;
+            log.write_all_at(&parts, run[0].index_entry.position)?;
         }
         if let Some(last) = data.last() {
-            let end = last.row.end_position();
+            let end = last.index_entry.end_position();
             self.stored_bytes.fetch_max(end, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    fn ledger_bytes(&self, copies: &[Copy], ordinal: u64) -> Vec<u8> {
-        let seed = row_seed(self.key);
-        let mut bytes = Vec::with_capacity((copies.len() + 1) * ROW_BYTES);
+    fn encode_index_entries(&self, copies: &[PendingCopy], ordinal: u64) -> Vec<u8> {
+        let seed = index_seed(self.key);
+        let mut bytes = Vec::with_capacity((copies.len() + 1) * INDEX_ENTRY_BYTES);
         if ordinal == 0 {
-            let header = LedgerHeader {
-                layout: Layout::Dense,
+            let header = IndexHeader {
+                layout: IndexLayout::Dense,
                 key: self.key,
                 base_offset: self.base_offset,
                 base_index: self.base_index,
@@ -342,36 +356,41 @@ impl SegmentFile {
             bytes.extend_from_slice(&header.encode());
         }
         for copy in copies {
-            bytes.extend_from_slice(&copy.row.encode(seed));
+            bytes.extend_from_slice(&copy.index_entry.encode(seed));
         }
         bytes
     }
 
-    fn make_room(self: &Arc<Self>, log_bytes: u64, rows: u64) -> io::Result<(File, File, bool)> {
+    fn open_and_reserve(
+        self: &Arc<Self>,
+        log_bytes: u64,
+        entry_count: u64,
+    ) -> io::Result<(File, File, bool)> {
         let mut handles = self.handles.lock();
         self.writing.store(true, Ordering::Release);
         // The files count as new until they have an entry, because an earlier attempt without space
         // may have created them.
-        let created = self.written_rows() == 0;
+        let created = self.written_entries() == 0;
         if !handles.writable {
             if created && let Some(dir) = self.log_path.parent() {
                 self.fs.create_dir_all(dir)?;
             }
-            let how = Open {
+            let flags = OpenFlags {
                 read: true,
                 write: true,
                 create: created,
-                ..Open::default()
+                ..OpenFlags::default()
             };
-            let log = self.fs.open(&self.log_path, how)?;
-            let ledger = self.fs.open(&self.ledger_path, how)?;
+            let log = self.fs.open(&self.log_path, flags)?;
+            let index_file = self.fs.open(&self.index_path, flags)?;
             handles.log_allocated = handles.log_allocated.max(log.len()?);
-            handles.ledger_allocated = handles.ledger_allocated.max(ledger.len()?);
+            handles.index_allocated = handles.index_allocated.max(index_file.len()?);
             handles.log = Some(log);
-            handles.ledger = Some(ledger);
+            handles.index_file = Some(index_file);
             handles.writable = true;
         }
-        let (Some(log), Some(ledger)) = (handles.log.clone(), handles.ledger.clone()) else {
+        let (Some(log), Some(index_file)) = (handles.log.clone(), handles.index_file.clone())
+        else {
             return Err(io::Error::other("a writable segment has both files open"));
         };
         grow(
@@ -380,15 +399,15 @@ impl SegmentFile {
             log_bytes,
             &LOG_STEP_BYTES,
         )?;
-        let ledger_bytes = row_at(rows);
+        let index_bytes = entry_position(entry_count);
         grow(
-            &*ledger,
-            &mut handles.ledger_allocated,
-            ledger_bytes,
-            &LEDGER_STEP_BYTES,
+            &*index_file,
+            &mut handles.index_allocated,
+            index_bytes,
+            &INDEX_STEP_BYTES,
         )?;
         self.register(handles);
-        Ok((log, ledger, created))
+        Ok((log, index_file, created))
     }
 
     fn register(self: &Arc<Self>, mut handles: MutexGuard<'_, Handles>) {
@@ -404,42 +423,42 @@ impl SegmentFile {
         if !self.is_complete() || self.is_dropped() {
             return Ok(false);
         }
-        let (bytes, rows) = (self.written_bytes(), self.written_rows());
-        self.alone(|| {
+        let (bytes, entry_count) = (self.written_bytes(), self.written_entries());
+        self.with_writer_lock(|| {
             if self.handles.lock().log_allocated > bytes {
                 // Reopens the files if they were closed.
-                self.make_room(bytes, rows)?;
+                self.open_and_reserve(bytes, entry_count)?;
             }
-            self.trim_open_files(bytes, rows)
+            self.trim_open_files(bytes, entry_count)
         })
     }
 
-    fn trim_open_files(&self, bytes: u64, rows: u64) -> io::Result<bool> {
+    fn trim_open_files(&self, bytes: u64, entry_count: u64) -> io::Result<bool> {
         let mut handles = self.handles.lock();
-        let mut fresh = false;
+        let mut newly_dirty = false;
         if handles.writable {
             let Handles {
                 log,
-                ledger,
+                index_file,
                 log_allocated,
-                ledger_allocated,
+                index_allocated,
                 ..
             } = &mut *handles;
             for (file, allocated, len) in [
                 (log, log_allocated, bytes),
-                (ledger, ledger_allocated, row_at(rows)),
+                (index_file, index_allocated, entry_position(entry_count)),
             ] {
                 if let Some(file) = file
                     && *allocated > len
                 {
                     file.set_len(len)?;
                     *allocated = len;
-                    fresh |= !self.dirty.swap(true, Ordering::AcqRel);
+                    newly_dirty |= !self.dirty.swap(true, Ordering::AcqRel);
                 }
             }
         }
         self.trimmed.store(true, Ordering::Release);
-        Ok(fresh)
+        Ok(newly_dirty)
     }
 
     pub fn needs_file_system_sync(&self) -> bool {
@@ -456,7 +475,7 @@ impl SegmentFile {
     /// Makes the written bytes durable, unless that [needs a sync of the file
     /// system](Self::needs_file_system_sync). An error is final; see the `checkpoint` module.
     pub fn sync(&self) -> io::Result<()> {
-        let (log, ledger) = {
+        let (log, index_file) = {
             // Clean files may be closed, so the dirty flag is cleared under the same lock that
             // takes their handles.
             let handles = self.handles.lock();
@@ -466,9 +485,9 @@ impl SegmentFile {
             {
                 return Ok(());
             }
-            (handles.log.clone(), handles.ledger.clone())
+            (handles.log.clone(), handles.index_file.clone())
         };
-        let (Some(log), Some(ledger)) = (log, ledger) else {
+        let (Some(log), Some(index_file)) = (log, index_file) else {
             // `dropped` is set before the files are closed.
             if self.is_dropped() {
                 return Ok(());
@@ -479,24 +498,24 @@ impl SegmentFile {
             ));
         };
         log.sync_data()?;
-        ledger.sync_data()?;
+        index_file.sync_data()?;
         self.finish_sync()
     }
 
     pub fn finish_sync(&self) -> io::Result<()> {
         self.check_synchronous_writes()?;
         if self.trimmed.load(Ordering::Acquire) {
-            self.let_go();
+            self.close_files();
         }
         Ok(())
     }
 
     /// Closes the files of a complete, synced segment: its maps stay valid without them.
-    fn let_go(&self) {
+    fn close_files(&self) {
         let mut handles = self.handles.lock();
         if !self.is_dirty() {
             handles.log = None;
-            handles.ledger = None;
+            handles.index_file = None;
             handles.writable = false;
         }
     }
@@ -513,7 +532,7 @@ impl SegmentFile {
         *handles = Handles {
             was_closed_dirty: self.is_dirty(),
             log_allocated: handles.log_allocated,
-            ledger_allocated: handles.ledger_allocated,
+            index_allocated: handles.index_allocated,
             ..Handles::default()
         };
         true
@@ -562,7 +581,7 @@ impl SegmentFile {
             return Ok(());
         }
         drop(pins);
-        for path in [&self.log_path, &self.ledger_path] {
+        for path in [&self.log_path, &self.index_path] {
             match unlink(path) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
                 _ => {}
@@ -572,8 +591,11 @@ impl SegmentFile {
     }
 
     /// Reports corruption if the files are shorter than their known contents.
-    pub fn check_lengths(&self, rows: u64, bytes: u64) -> Result<(), ReadError> {
-        for (path, want) in [(&self.log_path, bytes), (&self.ledger_path, row_at(rows))] {
+    pub fn check_lengths(&self, entry_count: u64, bytes: u64) -> Result<(), ReadError> {
+        for (path, needed) in [
+            (&self.log_path, bytes),
+            (&self.index_path, entry_position(entry_count)),
+        ] {
             let len = match self.fs.file_len(path) {
                 Ok(len) => len,
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {
@@ -581,8 +603,8 @@ impl SegmentFile {
                 }
                 Err(e) => return Err(unreadable(path, &e)),
             };
-            if len < want {
-                let what = format!("the file ends here, {want} bytes were made durable");
+            if len < needed {
+                let what = format!("the file ends here, {needed} bytes were made durable");
                 return Err(damage(path, len, &what).into());
             }
         }
@@ -590,17 +612,17 @@ impl SegmentFile {
     }
 
     /// Maps the `.idx` up to this many entries, which must be written.
-    pub fn ledger_map(self: &Arc<Self>, rows: u64) -> Result<Mapped, ReadError> {
-        let want = row_at(rows);
-        let written = row_at(self.written_rows());
-        self.map(&self.ledger_path, want, written, |h| {
-            (&mut h.ledger, &mut h.ledger_map)
+    pub fn index_map(self: &Arc<Self>, entry_count: u64) -> Result<Mapped, ReadError> {
+        let needed = entry_position(entry_count);
+        let written = entry_position(self.written_entries());
+        self.map(&self.index_path, needed, written, |h| {
+            (&mut h.index_file, &mut h.index_map)
         })
     }
 
     /// The index of the first `entry_count` entries, which must be written.
-    pub fn ledger(self: &Arc<Self>, rows: u64) -> Result<Ledger, ReadError> {
-        let map = self.ledger_map(rows)?;
+    pub fn index(self: &Arc<Self>, entry_count: u64) -> Result<SegmentIndex, ReadError> {
+        let map = self.index_map(entry_count)?;
         let layout = match self.layout.get() {
             Some(layout) => *layout,
             None => {
@@ -608,25 +630,25 @@ impl SegmentFile {
                 *self.layout.get_or_init(|| layout)
             }
         };
-        Ok(Ledger {
+        Ok(SegmentIndex {
             layout,
             map,
-            seed: row_seed(self.key),
-            rows,
+            seed: index_seed(self.key),
+            entry_count,
             base_index: self.base_index,
-            path: self.ledger_path.clone(),
+            path: self.index_path.clone(),
         })
     }
 
-    fn read_layout(&self, map: &Mapped) -> Result<Layout, ReadError> {
-        load(&self.ledger_path, map, 0..ROW_BYTES)?;
-        let ours = |h: &LedgerHeader| {
+    fn read_layout(&self, map: &Mapped) -> Result<IndexLayout, ReadError> {
+        load(&self.index_path, map, 0..INDEX_ENTRY_BYTES)?;
+        let ours = |h: &IndexHeader| {
             (h.key, h.base_offset, h.base_index) == (self.key, self.base_offset, self.base_index)
         };
-        let header = LedgerHeader::decode(map).filter(ours);
+        let header = IndexHeader::decode(map).filter(ours);
         header.map(|h| h.layout).ok_or_else(|| {
             let what = "the header is not that of this log's ledger";
-            damage(&self.ledger_path, 0, what).into()
+            damage(&self.index_path, 0, what).into()
         })
     }
 
@@ -642,17 +664,17 @@ impl SegmentFile {
     fn map(
         self: &Arc<Self>,
         path: &Path,
-        want: u64,
+        needed: u64,
         written: u64,
-        of: impl for<'a> Fn(
+        select: impl for<'a> Fn(
             &'a mut Handles,
         ) -> (&'a mut Option<Arc<dyn VfsFile>>, &'a mut Option<Mapped>),
     ) -> Result<Mapped, ReadError> {
         self.used.store(true, Ordering::Relaxed);
         let mut handles = self.handles.lock();
-        let (file, map) = of(&mut handles);
+        let (file, map) = select(&mut handles);
         if let Some(map) = map.as_ref()
-            && map.len() as u64 >= want
+            && map.len() as u64 >= needed
         {
             return Ok(map.clone());
         }
@@ -673,11 +695,11 @@ impl SegmentFile {
     }
 
     fn open_to_read(&self, path: &Path) -> Result<Arc<dyn VfsFile>, ReadError> {
-        let how = Open {
+        let flags = OpenFlags {
             read: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
-        match self.fs.open(path, how) {
+        match self.fs.open(path, flags) {
             Ok(file) => Ok(file),
             // `dropped` is set before the files are removed.
             Err(e) if e.kind() == io::ErrorKind::NotFound && self.is_dropped() => {
@@ -694,19 +716,19 @@ impl SegmentFile {
 }
 
 /// The segment id in a file's name.
-pub(crate) fn number_in(name: &str) -> Option<u64> {
+pub(crate) fn parse_segment_id(name: &str) -> Option<u64> {
     u64::from_str_radix(name.split('.').nth(1)?, 16).ok()
 }
 
 /// The range whose writeback is worth starting. The last block still grows, and would be written
 /// twice.
-fn to_begin(begun: u64, written: u64) -> Option<Range<u64>> {
+fn writeback_range(started: u64, written: u64) -> Option<Range<u64>> {
     let whole = written - written % BLOCK_BYTES as u64;
-    (whole >= begun + BEGIN_SYNC_BYTES).then_some(begun..whole)
+    (whole >= started + WRITEBACK_BYTES_MIN).then_some(started..whole)
 }
 
-fn row_at(ordinal: u64) -> u64 {
-    (ordinal + 1) * ROW_BYTES as u64
+fn entry_position(ordinal: u64) -> u64 {
+    (ordinal + 1) * INDEX_ENTRY_BYTES as u64
 }
 
 fn grow(file: &dyn VfsFile, allocated: &mut u64, need: u64, steps: &Range<u64>) -> io::Result<()> {
@@ -762,13 +784,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_are_begun_once_and_when_they_are_whole() {
-        let (mut begun, mut all) = (5_000, Vec::new());
+    fn writeback_starts_once_for_each_whole_block() {
+        let (mut started, mut all) = (5_000, Vec::new());
         for written in (5_000..400_000).step_by(1_234) {
-            if let Some(range) = to_begin(begun, written) {
+            if let Some(range) = writeback_range(started, written) {
                 assert!(range.end <= written && range.end % BLOCK_BYTES as u64 == 0);
-                assert!(range.end - range.start >= BEGIN_SYNC_BYTES);
-                begun = range.end;
+                assert!(range.end - range.start >= WRITEBACK_BYTES_MIN);
+                started = range.end;
                 all.push(range);
             }
         }

@@ -1,6 +1,6 @@
 //! An operation between its submission and its group commit.
 
-use crate::Done;
+use crate::DoneCallback;
 use crate::segment::SegmentFile;
 use crate::wal::group::Operation;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub(crate) struct StagedOperation<L> {
     pub segment: Option<Arc<SegmentFile>>,
     /// Segments whose files are removed when the operation is durable.
     pub dropped: Vec<Arc<SegmentFile>>,
-    pub done: Option<Done>,
+    pub done: Option<DoneCallback>,
     /// Set within an append, and within an extent, of which only the last entry carries the partial block.
     pub shares_group_with_next: bool,
 }

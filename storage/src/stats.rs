@@ -11,7 +11,7 @@ pub(crate) struct Stats {
     pub payload_bytes: AtomicU64,
     pub wal_bytes: AtomicU64,
     pub copied_bytes: AtomicU64,
-    pub placed_bytes: AtomicU64,
+    pub bypassed_bytes: AtomicU64,
     pub checkpoints: AtomicU64,
     pub checkpoint_bytes: AtomicU64,
     pub unwritten_groups: AtomicU64,
@@ -62,7 +62,7 @@ pub struct DiskStats {
     /// The bytes that were copied to segments, including those that bypassed the WAL.
     pub copied_bytes: u64,
     /// The bytes that bypassed the WAL.
-    pub placed_bytes: u64,
+    pub bypassed_bytes: u64,
     pub checkpoints: u64,
     pub checkpoint_bytes: u64,
     /// Staged and not yet in a segment.
@@ -72,7 +72,7 @@ pub struct DiskStats {
 }
 
 impl Stats {
-    pub fn synced(&self, took: Duration, operations: u64, payload_bytes: u64, wal_bytes: u64) {
+    pub fn record_sync(&self, took: Duration, operations: u64, payload_bytes: u64, wal_bytes: u64) {
         self.sync_time.add(took);
         for (counter, by) in [
             (&self.groups, 1),
@@ -102,7 +102,7 @@ impl Stats {
             payload_bytes: get(&self.payload_bytes),
             wal_bytes: get(&self.wal_bytes),
             copied_bytes: get(&self.copied_bytes),
-            placed_bytes: get(&self.placed_bytes),
+            bypassed_bytes: get(&self.bypassed_bytes),
             checkpoints: get(&self.checkpoints),
             checkpoint_bytes: get(&self.checkpoint_bytes),
             ..DiskStats::default()

@@ -11,7 +11,7 @@
 use crate::LogKey;
 use crate::engine::Engine;
 use crate::health::TrashState;
-use crate::segment::number_in;
+use crate::segment::parse_segment_id;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -48,7 +48,7 @@ pub(crate) fn measure(engine: &Engine) {
 
 /// Moves a file that is no longer needed to the trash. Removes it at once if it is small, or if the trash would exceed a
 /// quarter of the spare space.
-pub(crate) fn take_file(engine: &Engine, path: &Path) -> io::Result<()> {
+pub(crate) fn move_file(engine: &Engine, path: &Path) -> io::Result<()> {
     let bytes = engine.fs.file_len(path).unwrap_or(0);
     if bytes > STEP_BYTES {
         let mut state = engine.trash.lock();
@@ -73,8 +73,8 @@ pub(crate) fn take_file(engine: &Engine, path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// Some of them may have moved: it can be tried again.
-pub(crate) fn take(engine: &Engine, key: LogKey, before: u64, bytes: u64) -> io::Result<()> {
-    let _making = engine.making.lock();
+pub(crate) fn move_log(engine: &Engine, key: LogKey, before: u64, bytes: u64) -> io::Result<()> {
+    let _file_creation = engine.file_creation.lock();
     let mut state = engine.trash.lock();
     state.bytes += bytes;
     let from = engine.log_dir(key);
@@ -86,7 +86,7 @@ pub(crate) fn take(engine: &Engine, key: LogKey, before: u64, bytes: u64) -> io:
     };
     let (newer, old): (Vec<String>, Vec<String>) = names
         .into_iter()
-        .partition(|name| number_in(name).is_some_and(|number| number >= before));
+        .partition(|name| parse_segment_id(name).is_some_and(|number| number >= before));
     if newer.is_empty() && engine.fs.rename(&from, &to).is_ok() {
         return Ok(());
     }

@@ -24,24 +24,24 @@ impl fmt::Display for LogKey {
 #[error(
     "a log is named by 32 hexadecimal digits, a dash and a partition, such as 0102030405060708090a0b0c0d0e0f10-0"
 )]
-pub struct NotALogKey;
+pub struct ParseLogKeyError;
 
 impl FromStr for LogKey {
-    type Err = NotALogKey;
+    type Err = ParseLogKeyError;
 
     /// Reads what `Display` writes.
-    fn from_str(name: &str) -> Result<Self, NotALogKey> {
-        let (digits, partition) = name.split_once('-').ok_or(NotALogKey)?;
-        let topic = u128::from_str_radix(digits, 16).map_err(|_| NotALogKey)?;
+    fn from_str(name: &str) -> Result<Self, ParseLogKeyError> {
+        let (digits, partition) = name.split_once('-').ok_or(ParseLogKeyError)?;
+        let topic = u128::from_str_radix(digits, 16).map_err(|_| ParseLogKeyError)?;
         let key = LogKey {
             topic: topic.to_be_bytes(),
-            partition: partition.parse().map_err(|_| NotALogKey)?,
+            partition: partition.parse().map_err(|_| ParseLogKeyError)?,
         };
         // One name per log: no signs, no capitals, no zeros in front.
         if key.to_string() == name {
             Ok(key)
         } else {
-            Err(NotALogKey)
+            Err(ParseLogKeyError)
         }
     }
 }
@@ -56,7 +56,7 @@ pub struct EntryId {
 /// What an entry is to its owner. Data lies in the `.log`, byte for byte; control payloads are
 /// small, consume no offset and no byte of the `.log`, and live in the write-ahead log and the checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum LogEntryKind {
     Data,
     /// Only the owner knows what the number means.
     Control(u8),
@@ -67,7 +67,7 @@ pub enum Kind {
 #[derive(Debug, Clone)]
 pub struct Entry {
     pub id: EntryId,
-    pub kind: Kind,
+    pub kind: LogEntryKind,
     /// Offset of the first record; must equal the log's `end_offset` when appended.
     pub base_offset: i64,
     /// How far this entry advances the offset; 0 for control.
@@ -80,21 +80,21 @@ pub struct Entry {
 
 /// Reports that an operation is durable or has failed. Called once, in order per log, on the
 /// committer's thread, so it must be quick.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send + 'static>;
+pub type DoneCallback = Box<dyn FnOnce(io::Result<()>) + Send + 'static>;
 
 /// The position of a chunk in a transfer of segment files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Want {
+pub struct TransferPosition {
     /// The segment's position in the manifest.
     pub segment: u32,
-    pub part: Part,
+    pub part: SegmentPart,
     pub position: u64,
 }
 
 /// Which of a segment's two files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    Ledger,
+pub enum SegmentPart {
+    Index,
     Log,
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Open {
+pub struct OpenFlags {
     pub read: bool,
     pub write: bool,
     pub create: bool,
@@ -51,7 +51,7 @@ pub struct Open {
 pub trait Vfs: Send + Sync + Debug {
     /// # Errors
     /// As `open(2)`.
-    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn VfsFile>>;
+    fn open(&self, path: &Path, flags: OpenFlags) -> io::Result<Arc<dyn VfsFile>>;
     /// # Errors
     /// As `mkdir(2)`.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
@@ -157,7 +157,7 @@ pub trait VfsFile: Send + Sync + Debug {
     ///
     /// # Errors
     /// As `sync_data`. An error is equally final.
-    fn begin_sync(&self, _range: Range<u64>) -> io::Result<()> {
+    fn start_writeback(&self, _range: Range<u64>) -> io::Result<()> {
         Ok(())
     }
     /// Advises that a range will not be read soon, so that its clean pages can leave the page cache.

@@ -19,7 +19,7 @@ use crate::codec::{crc, u32_at, u64_at};
 use crate::mmap::AlignedBuf;
 use crate::scheduler::DiskScheduler;
 use crate::types::BLOCK_BYTES;
-use crate::vfs::{Open, Vfs, VfsFile};
+use crate::vfs::{OpenFlags, Vfs, VfsFile};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// The position of the next group. A checkpoint stores the one at which replay begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Position {
+pub(crate) struct WalPosition {
     pub sequence: u64,
     pub file: u64,
     pub at: u64,
@@ -41,9 +41,9 @@ pub(crate) struct Position {
 
 /// A growable buffer for direct writes.
 #[derive(Debug, Default)]
-pub(crate) struct Aligned(Option<AlignedBuf>);
+pub(crate) struct DirectIoBuffer(Option<AlignedBuf>);
 
-impl Aligned {
+impl DirectIoBuffer {
     /// `len` bytes, with whatever they held before.
     pub fn get(&mut self, len: usize) -> &mut [u8] {
         if self.0.as_ref().is_none_or(|b| b.len() < len) {
@@ -74,20 +74,20 @@ pub(crate) fn encode_header(out: &mut [u8], disk: u128, number: u64, file_bytes:
 
 /// The header of a WAL file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct WalHead {
+pub(crate) struct WalHeader {
     pub number: u64,
     /// The length that the file was given before its first group.
     pub file_bytes: u64,
 }
 
 /// `None` if these are not the first bytes of a file of this disk.
-pub(crate) fn decode_header(b: &[u8], disk: u128) -> Option<WalHead> {
-    let sound = b.len() >= HEADER_CRC_AT + 4
+pub(crate) fn decode_header(b: &[u8], disk: u128) -> Option<WalHeader> {
+    let is_valid = b.len() >= HEADER_CRC_AT + 4
         && b[..8] == MAGIC
         && u32_at(b, 8) == VERSION
         && b[16..32] == disk.to_le_bytes()
         && crc(0, &b[..HEADER_CRC_AT]) == u32_at(b, HEADER_CRC_AT);
-    sound.then(|| WalHead {
+    is_valid.then(|| WalHeader {
         number: u64_at(b, 32),
         file_bytes: u64_at(b, 40),
     })
@@ -122,40 +122,40 @@ struct SpareFile {
 
 /// The WAL directory, shared by the committer and the maintenance thread, which prepares files.
 #[derive(Debug)]
-pub(crate) struct WalFolder {
+pub(crate) struct WalDirectory {
     pub fs: Arc<dyn Vfs>,
     pub dir: PathBuf,
     pub disk: u128,
     pub file_bytes: u64,
 }
 
-impl WalFolder {
+impl WalDirectory {
     pub fn path(&self, number: u64) -> PathBuf {
         self.dir.join(file_name(number))
     }
 
     fn open(&self, path: &Path, create: bool) -> io::Result<(Arc<dyn VfsFile>, bool)> {
-        let how = Open {
+        let flags = OpenFlags {
             read: true,
             write: true,
             create,
             direct: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
-        match self.fs.open(path, how) {
+        match self.fs.open(path, flags) {
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => {
-                let how = Open {
+                let flags = OpenFlags {
                     direct: false,
-                    ..how
+                    ..flags
                 };
-                Ok((self.fs.open(path, how)?, false))
+                Ok((self.fs.open(path, flags)?, false))
             }
             other => Ok((other?, true)),
         }
     }
 
     /// Durably writes bytes that were read from a file back to the same position.
-    pub fn write_again(&self, number: u64, at: u64, bytes: &[u8]) -> io::Result<()> {
+    pub fn rewrite(&self, number: u64, at: u64, bytes: &[u8]) -> io::Result<()> {
         let (file, direct) = self.open(&self.path(number), false)?;
         let wal_file = WalFile {
             number,
@@ -163,7 +163,7 @@ impl WalFolder {
             direct,
             written_bytes: self.file_bytes,
         };
-        let mut buffer = Aligned::default();
+        let mut buffer = DirectIoBuffer::default();
         for (piece, at) in bytes.chunks(PIECE_BYTES).zip((at..).step_by(PIECE_BYTES)) {
             let aligned = buffer.get(piece.len());
             aligned.copy_from_slice(piece);
@@ -188,13 +188,13 @@ impl WalFolder {
             _ => false,
         };
         let spare = spare.filter(|_| recycled);
-        let prepared = self.make_ready(number, &path, spare, zero);
-        prepared.inspect_err(|_| self.take_back(&path, spare.map(|spare| &*spare.path)))
+        let prepared = self.initialize(number, &path, spare, zero);
+        prepared.inspect_err(|_| self.undo_prepare(&path, spare.map(|spare| &*spare.path)))
     }
 
     /// Undoes a failed preparation. Only a full-length spare is kept, because a partly allocated
     /// file would hold space without being usable.
-    fn take_back(&self, path: &Path, spare: Option<&Path>) {
+    fn undo_prepare(&self, path: &Path, spare: Option<&Path>) {
         let whole = || {
             let len = self.fs.file_len(path);
             len.is_ok_and(|len| len >= self.file_bytes)
@@ -210,7 +210,7 @@ impl WalFolder {
         }
     }
 
-    fn make_ready(
+    fn initialize(
         &self,
         number: u64,
         path: &Path,
@@ -230,14 +230,14 @@ impl WalFolder {
         if let Some(scheduler) = zero {
             self.zero(&mut wal_file, scheduler)?;
         }
-        self.begin(&wal_file, self.file_bytes)?;
+        self.write_header(&wal_file, self.file_bytes)?;
         self.fs.sync_dir(&self.dir)?;
         Ok(wal_file)
     }
 
     /// Writes and syncs the header of a file of this length.
-    fn begin(&self, file: &WalFile, file_bytes: u64) -> io::Result<()> {
-        let mut block = Aligned::default();
+    fn write_header(&self, file: &WalFile, file_bytes: u64) -> io::Result<()> {
+        let mut block = DirectIoBuffer::default();
         let header = block.get(BLOCK_BYTES);
         encode_header(header, self.disk, file.number, file_bytes);
         file.write(header, 0)?;
@@ -251,13 +251,13 @@ impl WalFolder {
             file.file.set_len(self.file_bytes)?;
             return Err(error);
         }
-        self.begin(file, file_bytes)
+        self.write_header(file, file_bytes)
     }
 
     /// A write into allocated but never written blocks costs a second write for the file system's
     /// metadata. Such blocks read as zeros too, so this can stop anywhere.
     fn zero(&self, file: &mut WalFile, scheduler: &DiskScheduler) -> io::Result<()> {
-        let mut zeroes = Aligned::default();
+        let mut zeroes = DirectIoBuffer::default();
         while file.written_bytes < self.file_bytes {
             let at = file.written_bytes;
             let len = PIECE_BYTES.min((self.file_bytes - at) as usize);

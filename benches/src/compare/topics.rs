@@ -92,7 +92,7 @@ impl Topics {
     pub async fn wait_ready(&self) -> Result<()> {
         wait::until("the partitions", async || {
             let is_ready =
-                |p: &&PartitionInfo| p.leader.is_some() && p.in_sync.len() == p.replicas.len();
+                |p: &&PartitionInfo| p.leader.is_some() && p.isr.len() == p.replicas.len();
             let ready = self.describe().await?.iter().filter(is_ready).count();
             ensure!(
                 ready == self.partition_count(),
@@ -121,7 +121,10 @@ impl Topics {
     pub async fn end_offsets_from(&self, client: &Client) -> Result<Vec<i64>> {
         let admin = client.admin();
         let mut offsets = vec![0; self.partition_count()];
-        for end in admin.offsets(&self.partitions(), OffsetAt::End).await? {
+        for end in admin
+            .list_offsets(&self.partitions(), OffsetAt::End)
+            .await?
+        {
             offsets[self.index_of(&end.topic, end.partition)] =
                 end.offset.context("no end offset")?;
         }
@@ -131,7 +134,9 @@ impl Topics {
     /// The number of records that retention has deleted.
     pub async fn deleted_records(&self) -> Result<i64> {
         let admin = self.client.admin();
-        let starts = admin.offsets(&self.partitions(), OffsetAt::Start).await?;
+        let starts = admin
+            .list_offsets(&self.partitions(), OffsetAt::Start)
+            .await?;
         let starts = starts.iter().map(|s| s.offset.context("no start offset"));
         starts.sum()
     }

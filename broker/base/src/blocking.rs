@@ -52,3 +52,26 @@ pub async fn run_blocking_future<T: Send + 'static>(
     let output = result.map_err(io::Error::other)?;
     output.ok_or_else(|| io::Error::other("the work was cancelled"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cancelled_future_stops_at_its_next_wait() {
+        let (alive, gone) = tokio::sync::oneshot::channel::<()>();
+        let (report, began) = tokio::sync::oneshot::channel();
+        let work = run_blocking_future(async move {
+            let _alive = alive;
+            report.send(std::thread::current().id()).unwrap();
+            std::future::pending::<()>().await;
+        });
+        let waiting = tokio::spawn(work);
+        let thread = began.await.unwrap();
+        assert_ne!(thread, std::thread::current().id(), "it may block there");
+        waiting.abort();
+        assert!(gone.await.is_err(), "what it held is dropped");
+        let whole = run_blocking_future(async { 7 }).await;
+        assert_eq!(whole.unwrap(), 7);
+    }
+}

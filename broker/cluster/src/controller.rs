@@ -23,7 +23,7 @@ use super::reassignment::voters::{
 use logd_base::config::live::DynamicConfig;
 use logd_base::metrics;
 use logd_proto::collect::CollectBTree;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::peers::{FailureDetector, PeerState};
 use logd_replication::raft::{DiskId, Members};
 use parking_lot::Mutex;
@@ -49,7 +49,7 @@ pub struct Controller {
     pub(super) leadership: Arc<LeadershipManager>,
     pub(super) leaders: Arc<LeaderTable>,
     pub(super) detector: FailureDetector,
-    pub(super) registry: Arc<Registry>,
+    pub(super) registry: Arc<PartitionRegistry>,
     pub(super) settings: DynamicConfig,
     pub(super) balancer_status: Mutex<Option<BalancerStatus>>,
     /// The certificate names of peers that are not bound to one yet.
@@ -89,7 +89,7 @@ impl Controller {
         if !self
             .metadata
             .group
-            .begins_with(self.metadata.lineage().term)
+            .is_purged_before_term(self.metadata.lineage().term)
         {
             // The log is cut behind the forced recovery first. Otherwise a former voter that receives
             // the older entries would think that it still votes, perhaps alone.
@@ -243,7 +243,7 @@ impl Controller {
             };
             metrics::set_balancer_state(status.as_ref().map(|status| status.state));
             *self.balancer_status.lock() = status;
-            let pause = self.registry.pause(BALANCE_CHECK_INTERVAL);
+            let pause = self.registry.scan_interval(BALANCE_CHECK_INTERVAL);
             if let Ok(Err(_)) = tokio::time::timeout(pause, changes.changed()).await {
                 return;
             }

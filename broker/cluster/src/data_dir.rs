@@ -1,6 +1,6 @@
 //! The small files that this crate keeps in the data directory, beside those of the storage engine.
 
-use logd_storage::vfs::{Open, RealFs, Vfs};
+use logd_storage::vfs::{OpenFlags, RealFs, Vfs};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,9 +23,9 @@ impl DataDir {
 
     /// `None` if the file does not exist.
     pub(crate) fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
-        let how = Open {
+        let how = OpenFlags {
             read: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
         let file = match self.fs.open(path, how) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -41,11 +41,11 @@ impl DataDir {
     /// Replaces a file atomically and durably.
     pub(crate) fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let temporary = path.with_added_extension("new");
-        let how = Open {
+        let how = OpenFlags {
             write: true,
             create: true,
             truncate: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
         let file = self.fs.open(&temporary, how)?;
         file.write_all_at(&[IoSlice::new(bytes)], 0)?;

@@ -38,7 +38,7 @@ use crate::data_dir::DataDir;
 use logd_base::config::live::DynamicConfig;
 use logd_base::tasks::TaskSupervisor;
 use logd_base::watch;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::peers::Peers;
 use logd_replication::raft::DiskId;
 use logd_storage::Disk;
@@ -86,7 +86,7 @@ pub struct ClusterParts {
     pub brokers: Arc<BrokerAdmin>,
     pub(super) planner: Arc<ReassignmentPlanner>,
     pub(super) acknowledged: Arc<AcknowledgedPositions>,
-    pub(super) registry: Arc<Registry>,
+    pub(super) registry: Arc<PartitionRegistry>,
     settings: DynamicConfig,
 }
 

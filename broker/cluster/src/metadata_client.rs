@@ -22,7 +22,9 @@ use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::{self as rpc, ProposeRequest, ProposeResponse};
 use logd_replication::peers::{PeerAddress, PeerClient, Peers, RpcError};
-use logd_replication::raft::{DiskId, Group, Outcome, Pending, Proposal, ProposeError};
+use logd_replication::raft::{
+    ApplyResult, DiskId, PendingProposal, Proposal, ProposeError, RaftGroup,
+};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -76,7 +78,7 @@ pub struct MetadataClient {
     cluster_id: String,
     disk: DiskId,
     pub(super) identity: Arc<BrokerIdentity>,
-    pub(super) group: Group<Metadata>,
+    pub(super) group: RaftGroup<Metadata>,
     view: View,
     pub(super) publisher: Weak<ViewPublisher>,
     #[cfg(debug_assertions)]
@@ -93,7 +95,7 @@ impl MetadataClient {
     pub(super) fn new(
         cluster_id: String,
         identity: Arc<BrokerIdentity>,
-        group: Group<Metadata>,
+        group: RaftGroup<Metadata>,
         view: View,
         publisher: Weak<ViewPublisher>,
         peers: Peers,
@@ -688,7 +690,7 @@ impl MetadataClient {
 
 /// Proposes a command without output to this broker's replica of the group.
 pub(super) async fn propose_locally(
-    group: &Group<Metadata>,
+    group: &RaftGroup<Metadata>,
     command: &Command,
 ) -> Result<(), CommandError> {
     let payload = encode(command).map_err(|e| ProposeError::Stopped(e.to_string()))?;
@@ -716,8 +718,8 @@ fn error_of(answer: Answer) -> CommandError {
 /// Holds the lock until the entry is applied or discarded, also if the caller stops waiting.
 fn release_when_resolved(
     lock: Option<OwnedRwLockReadGuard<()>>,
-    pending: Pending,
-) -> BoxFuture<'static, Result<Outcome, ProposeError>> {
+    pending: PendingProposal,
+) -> BoxFuture<'static, Result<ApplyResult, ProposeError>> {
     let Some(lock) = lock else {
         return Box::pin(pending);
     };
@@ -730,12 +732,12 @@ fn release_when_resolved(
 }
 
 async fn await_answer(
-    pending: impl Future<Output = Result<Outcome, ProposeError>>,
+    pending: impl Future<Output = Result<ApplyResult, ProposeError>>,
 ) -> Result<(Answer, u64), ProposeError> {
     let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, pending)
         .await
         .map_err(|_| ProposeError::Unknown)??;
-    let answer = serde_json::from_slice(&outcome.answer);
+    let answer = serde_json::from_slice(&outcome.response);
     let answer = answer.map_err(|e| ProposeError::Stopped(e.to_string()))?;
     Ok((answer, outcome.index))
 }

@@ -173,7 +173,7 @@ async fn a_failed_disk_is_not_reported_as_full() {
 async fn a_partition_that_loses_its_followers() {
     let trio = Trio::open().await;
     let (log, _) = real_log(&trio.leader);
-    trio.wants_in_sync("3");
+    trio.set_min_insync_replicas("3");
     trio.isolate(3);
     // Below min.insync.replicas the same writes are refused as on a full disk.
     check_full_disk(&*log).await;

@@ -10,7 +10,7 @@ use logd_base::watch;
 use logd_cluster::{Cluster, CreateTopicError};
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::peers::Peers;
 use logd_replication::raft::{CallError, DiskId};
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl dyn Host {
 /// A broker of a real cluster.
 pub struct ClusterHost {
     pub cluster: Arc<Cluster>,
-    pub registry: Arc<Registry>,
+    pub registry: Arc<PartitionRegistry>,
     pub peers: Peers,
     pub settings: DynamicConfig,
 }

@@ -7,7 +7,7 @@ use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
 use logd_replication::partition::{
-    self, Partition, Registry, ReplayCursors, ValidBatch, WriteClass,
+    self, Partition, PartitionRegistry, ReplayCursors, ValidBatch, WriteClass,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,12 +29,16 @@ const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct ReplicatedLog {
     partition: Arc<Partition>,
-    registry: Arc<Registry>,
+    registry: Arc<PartitionRegistry>,
 }
 
 impl ReplicatedLog {
     /// This broker's replica of a partition, if it has one.
-    pub fn find(registry: &Arc<Registry>, topic: Uuid, index: i32) -> Option<Arc<dyn StateLog>> {
+    pub fn find(
+        registry: &Arc<PartitionRegistry>,
+        topic: Uuid,
+        index: i32,
+    ) -> Option<Arc<dyn StateLog>> {
         Some(Arc::new(Self {
             partition: registry.get(&topic, index)?,
             registry: registry.clone(),
@@ -192,7 +196,9 @@ fn append_error(error: partition::AppendError) -> AppendError {
             AppendError::Refused
         }
         Error::Overloaded => AppendError::Overloaded,
-        Error::Unknown | Error::Stopped(_) | Error::WrittenByTooFew { .. } => AppendError::Unknown,
+        Error::Unknown | Error::Stopped(_) | Error::TooFewReplicasAfterAppend { .. } => {
+            AppendError::Unknown
+        }
         // These concern producers' batches, and do not occur here.
         Error::Unverified(_)
         | Error::ReadOnlyMirror

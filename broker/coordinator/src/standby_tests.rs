@@ -6,7 +6,7 @@ use crate::*;
 use bytes::Bytes;
 use logd_base::config::topic::{TopicConfig, TopicDefaults};
 use logd_proto::record_batch::BatchBuilder;
-use logd_replication::partition::{CompactionSettings, StandbyState, keep_compacted};
+use logd_replication::partition::{CompactionSettings, StandbyState, run_compaction};
 use logd_replication::test_support::trio::Trio;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -328,22 +328,22 @@ async fn a_replica_that_is_sent_compacted_files_forgets_deleted_keys() {
     }
     let tombstone = append("deleted", None).await;
     let settings = watch::Sender::new(CompactionSettings {
-        every: Duration::from_millis(10),
+        interval: Duration::from_millis(10),
         map_bytes: 1 << 20,
         bytes_per_second: 0,
         hash_seeds: [1, 2],
     });
     let begun = std::time::Instant::now();
     let clock = Arc::new(move || begun.elapsed().as_millis() as i64);
-    tokio::spawn(keep_compacted(registry, settings.subscribe(), clock));
+    tokio::spawn(run_compaction(registry, settings.subscribe(), clock));
     while !trio.leader.reader().is_gap(0..tombstone + 1).unwrap() {
         assert!(begun.elapsed() < TIMEOUT, "the tombstone is not removed");
         append("kept", Some(&vec![0; 600_000])).await;
         sleep(Duration::from_millis(20)).await;
     }
 
-    trio.wires.cut.write().clear();
-    trio.wires.silent.write().clear();
+    trio.network.unreachable.write().clear();
+    trio.network.without_lease.write().clear();
     let last = append("kept", Some(b"")).await;
     let seen = standby.until(|seen| seen.offsets.contains(&last)).await;
     assert_eq!(seen.keys, ["kept".into()].into());

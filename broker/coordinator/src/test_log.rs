@@ -8,7 +8,7 @@ use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchHeader, patch};
 use logd_proto::rpc::peer::envelope::Body;
-use logd_replication::partition::{Partition, RecordBatches, Registry, ReplayCursors};
+use logd_replication::partition::{Partition, PartitionRegistry, RecordBatches, ReplayCursors};
 use logd_replication::raft::{CallError, DiskId};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -178,8 +178,8 @@ impl StateLog for MemoryLog {
     }
 }
 
-pub fn real_log(partition: &Arc<Partition>) -> (Arc<dyn StateLog>, Arc<Registry>) {
-    let registry = Arc::new(Registry::default());
+pub fn real_log(partition: &Arc<Partition>) -> (Arc<dyn StateLog>, Arc<PartitionRegistry>) {
+    let registry = Arc::new(PartitionRegistry::default());
     registry.insert(partition.clone());
     let log = ReplicatedLog::find(&registry, partition.topic_id(), 0);
     (log.unwrap(), registry)

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::event::{
-    Commit, Millis, Parked, Producer, Refusal, Ticket, Token, Verdict, Verdicts, WriteError,
+    CommitRequest, DelayedReply, GroupError, GroupResult, ItemResults, Millis, Producer, Ticket,
+    WriteError, WriteToken,
 };
-use crate::limits::Limits;
-use crate::offsets::{Change as OffsetChange, InUse, Offsets, Place};
+use crate::limits::GroupLimits;
+use crate::offsets::{Change as OffsetChange, OffsetStore, PartitionKey, TopicsInUse};
 use crate::outbox::Outbox;
 use crate::record::{CommittedOffset, Record, TopicId};
 
@@ -23,27 +24,27 @@ const TOMBSTONE_BYTES: usize = 300;
 #[derive(Debug)]
 pub(super) enum Deletion {
     /// OffsetDelete.
-    Offsets(Parked),
+    Offsets(DelayedReply),
     /// DeleteGroups, or expiry. The group's tombstones follow the last offset.
     Group {
-        ticket: Option<Ticket<Verdict>>,
+        ticket: Option<Ticket<GroupResult>>,
         tombstones: Vec<Record>,
     },
 }
 
 #[derive(Debug)]
 pub(super) struct OffsetManager {
-    pub store: Offsets,
+    pub store: OffsetStore,
     tombstones_per_batch: usize,
-    pending_commits: BTreeMap<Token, Parked>,
+    pending_commits: BTreeMap<WriteToken, DelayedReply>,
     /// The in-flight batch of a deletion, and the offsets that remain after it.
-    deleting: Option<(Token, Deletion, Vec<Place>)>,
+    deleting: Option<(WriteToken, Deletion, Vec<PartitionKey>)>,
 }
 
 impl OffsetManager {
     pub fn new(group_id: &str) -> Self {
         Self {
-            store: Offsets::default(),
+            store: OffsetStore::default(),
             tombstones_per_batch: (TOMBSTONES_BYTES / (group_id.len() + TOMBSTONE_BYTES)).max(1),
             pending_commits: BTreeMap::new(),
             deleting: None,
@@ -57,43 +58,48 @@ impl OffsetManager {
 
     pub fn commit(
         &mut self,
-        ticket: Ticket<Verdicts>,
-        (verdicts, change): (Vec<Verdict>, OffsetChange),
-        staged_by: Option<Producer>,
+        ticket: Ticket<ItemResults>,
+        (results, change): (Vec<GroupResult>, OffsetChange),
+        producer: Option<Producer>,
         out: &mut Outbox,
     ) {
         if change.is_empty() {
-            return out.reply(ticket.accept(Ok(verdicts)));
+            return out.reply(ticket.accept(Ok(results)));
         }
         let token = out.token();
-        self.pending_commits.insert(token, (ticket, verdicts));
-        out.persist(token, self.store.begin(token, change, staged_by), staged_by);
+        self.pending_commits.insert(token, (ticket, results));
+        out.persist(token, self.store.begin(token, change, producer), producer);
     }
 
     pub fn delete_unused(
         &mut self,
-        ticket: Ticket<Verdicts>,
-        mut places: Vec<Place>,
-        in_use: &InUse,
+        ticket: Ticket<ItemResults>,
+        mut partitions: Vec<PartitionKey>,
+        in_use: &TopicsInUse,
         out: &mut Outbox,
     ) {
-        let verdict = |(topic, _): &Place| match in_use.may_have(topic) {
-            true => Err(Refusal::Subscribed),
+        let result = |(topic, _): &PartitionKey| match in_use.may_contain(topic) {
+            true => Err(GroupError::Subscribed),
             false => Ok(()),
         };
-        let verdicts = places.iter().map(verdict).collect();
-        places.retain(|(topic, _)| !in_use.may_have(topic));
-        match places.is_empty() {
-            true => out.reply(ticket.accept(Ok(verdicts))),
-            false => self.delete(Deletion::Offsets((ticket, verdicts)), places, out),
+        let results = partitions.iter().map(result).collect();
+        partitions.retain(|(topic, _)| !in_use.may_contain(topic));
+        match partitions.is_empty() {
+            true => out.reply(ticket.accept(Ok(results))),
+            false => self.delete(Deletion::Offsets((ticket, results)), partitions, out),
         }
     }
 
     /// Writes the next batch of a deletion, which must have at least one record.
-    pub fn delete(&mut self, mut deletion: Deletion, mut places: Vec<Place>, out: &mut Outbox) {
-        let remaining = places.split_off(places.len().min(self.tombstones_per_batch));
+    pub fn delete(
+        &mut self,
+        mut deletion: Deletion,
+        mut partitions: Vec<PartitionKey>,
+        out: &mut Outbox,
+    ) {
+        let remaining = partitions.split_off(partitions.len().min(self.tombstones_per_batch));
         let token = out.token();
-        let mut records = self.store.begin_forgetting(token, places);
+        let mut records = self.store.begin_deletion(token, partitions);
         if let Deletion::Group { tombstones, .. } = &mut deletion
             && remaining.is_empty()
         {
@@ -106,7 +112,7 @@ impl OffsetManager {
     /// Returns whether this write completed the deletion of the group.
     pub fn on_written(
         &mut self,
-        token: Token,
+        token: WriteToken,
         outcome: Result<(), WriteError>,
         out: &mut Outbox,
     ) -> bool {
@@ -114,29 +120,29 @@ impl OffsetManager {
             Ok(()) => self.store.finish(token),
             Err(_) => self.store.abandon(token),
         }
-        let verdict = |too_large| {
+        let result = |too_large| {
             outcome.map_err(|why| match why {
-                WriteError::Unavailable | WriteError::Overloaded => Refusal::NotAvailable,
+                WriteError::Unavailable | WriteError::Overloaded => GroupError::NotAvailable,
                 WriteError::TooLarge => too_large,
             })
         };
-        if let Some((ticket, verdicts)) = self.pending_commits.remove(&token) {
-            out.reply(ticket.accept(verdict(Refusal::CommitTooLarge).map(|()| verdicts)));
+        if let Some((ticket, results)) = self.pending_commits.remove(&token) {
+            out.reply(ticket.accept(result(GroupError::CommitTooLarge).map(|()| results)));
         }
         let Some((_, deletion, remaining)) = self.deleting.take_if(|(of, ..)| *of == token) else {
             return false;
         };
-        let verdict = verdict(Refusal::GroupTooLarge);
+        let result = result(GroupError::GroupTooLarge);
         match deletion {
-            _ if verdict.is_ok() && !remaining.is_empty() => self.delete(deletion, remaining, out),
-            Deletion::Offsets((ticket, verdicts)) => {
-                out.reply(ticket.accept(verdict.map(|()| verdicts)))
+            _ if result.is_ok() && !remaining.is_empty() => self.delete(deletion, remaining, out),
+            Deletion::Offsets((ticket, results)) => {
+                out.reply(ticket.accept(result.map(|()| results)))
             }
             Deletion::Group { ticket, .. } => {
                 if let Some(ticket) = ticket {
-                    out.reply(ticket.accept(verdict));
+                    out.reply(ticket.accept(result));
                 }
-                return verdict.is_ok();
+                return result.is_ok();
             }
         }
         false
@@ -147,17 +153,17 @@ impl OffsetManager {
     }
 
     /// Deletes offsets without a request that waits for it.
-    pub fn discard(&mut self, places: &[Place], out: &mut Outbox) {
-        for places in places.chunks(self.tombstones_per_batch) {
+    pub fn discard(&mut self, partitions: &[PartitionKey], out: &mut Outbox) {
+        for partitions in partitions.chunks(self.tombstones_per_batch) {
             let token = out.token();
-            let records = self.store.begin_forgetting(token, places.to_vec());
+            let records = self.store.begin_deletion(token, partitions.to_vec());
             out.persist(token, records, None);
         }
     }
 
     /// Whether one batch of tombstones for `places` would leave no offset.
-    pub fn is_last_batch(&self, places: &[Place]) -> bool {
-        places.len() <= self.tombstones_per_batch && places == self.store.all()
+    pub fn is_last_batch(&self, partitions: &[PartitionKey]) -> bool {
+        partitions.len() <= self.tombstones_per_batch && partitions == self.store.all()
     }
 
     /// Offsets of subscribed topics do not expire. For others, retention counts from the commit
@@ -166,12 +172,12 @@ impl OffsetManager {
         &self,
         now: Millis,
         retention: Millis,
-        in_use: &InUse,
+        in_use: &TopicsInUse,
         empty_since: Option<Millis>,
-    ) -> Vec<Place> {
+    ) -> Vec<PartitionKey> {
         self.store.expired(now, retention, |topic, offset| {
             let last_used = offset.commit_time.max(empty_since.unwrap_or(Millis::MIN));
-            let used_now = in_use.may_have(topic);
+            let used_now = in_use.may_contain(topic);
             (!used_now).then_some(last_used)
         })
     }
@@ -181,24 +187,24 @@ impl OffsetManager {
 /// `of_deleted_topics` are refused.
 pub(super) fn validate_offsets(
     now: Millis,
-    limits: &Limits,
-    commit: Commit,
+    limits: &GroupLimits,
+    commit: CommitRequest,
     of_deleted_topics: &BTreeSet<usize>,
-) -> (Vec<Verdict>, OffsetChange) {
+) -> (Vec<GroupResult>, OffsetChange) {
     let expire_time = commit
         .retention
         .map(|retention| now.saturating_add(retention));
     let mut change = OffsetChange::with_capacity(commit.offsets.len());
-    let verdicts = commit
+    let results = commit
         .offsets
         .into_iter()
         .enumerate()
         .map(|(position, offset)| {
             if of_deleted_topics.contains(&position) {
-                return Err(Refusal::TopicDeleted);
+                return Err(GroupError::TopicDeleted);
             }
             if offset.metadata.len() > limits.offset_metadata_bytes_max {
-                return Err(Refusal::MetadataTooLarge);
+                return Err(GroupError::MetadataTooLarge);
             }
             let value = CommittedOffset {
                 offset: offset.offset,
@@ -212,5 +218,5 @@ pub(super) fn validate_offsets(
             Ok(())
         })
         .collect();
-    (verdicts, change)
+    (results, change)
 }

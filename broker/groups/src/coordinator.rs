@@ -16,12 +16,12 @@ use logd_replication::partition::MarkerRequest;
 
 use crate::background::BackgroundPool;
 use crate::consumer::compile_regex;
-use crate::event::{CommitReply, Event, Name, Refusal, Ticket};
-use crate::groups::{GroupShardFactory, Listed, Message, Staged};
-use crate::lag::Looked;
+use crate::event::{CommitReply, Event, GroupError, Name, Ticket};
+use crate::lag::OffsetSample;
 use crate::membership::Membership;
 use crate::record::TopicId;
-use crate::settings::Settings;
+use crate::settings::GroupCoordinatorSettings;
+use crate::shard::{GroupShardFactory, GroupSummary, ShardMessage, TransactionalCommit};
 
 const SPEC: ServiceSpec = ServiceSpec {
     topic: super::OFFSETS_TOPIC,
@@ -35,21 +35,24 @@ const SPEC: ServiceSpec = ServiceSpec {
 
 /// How often groups are counted for the metrics. A scrape must not wait for the tasks that own
 /// them.
-const COUNT_EVERY: Duration = Duration::from_secs(10);
+const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The groups that this broker coordinates.
 #[derive(Debug)]
-pub struct Coordinator {
-    settings: Settings,
-    service: Arc<Service<Message>>,
+pub struct GroupCoordinator {
+    settings: GroupCoordinatorSettings,
+    service: Arc<Service<ShardMessage>>,
     /// Heartbeats wait for these, so they must not queue behind assignors.
     regex_checks: BackgroundPool,
 }
 
-impl Coordinator {
+impl GroupCoordinator {
     /// # Errors
     /// If the service is already registered.
-    pub fn register(runtime: &Runtime, settings: Settings) -> Result<Self, RegistrationError> {
+    pub fn register(
+        runtime: &Runtime,
+        settings: GroupCoordinatorSettings,
+    ) -> Result<Self, RegistrationError> {
         let shared = settings.clone();
         let assignors = BackgroundPool::default();
         let factory =
@@ -98,27 +101,32 @@ impl Coordinator {
         &self,
         group: &str,
         event: impl FnOnce(Ticket<T>) -> Event,
-    ) -> Result<Answer<T>, Refusal> {
-        let message = |responder| Message::Group(group.into(), event(Ticket(responder)));
-        Ok(Answer(self.service.submit(group, message).await?))
+    ) -> Result<PendingReply<T>, GroupError> {
+        let message = |responder| ShardMessage::Group(group.into(), event(Ticket(responder)));
+        Ok(PendingReply(self.service.submit(group, message).await?))
     }
 
     /// Whether a consumer group has this id.
     ///
     /// # Errors
     /// If this broker does not coordinate the id, or is loading it.
-    pub async fn exists(&self, group: &str) -> Result<bool, Refusal> {
-        let message = |responder| Message::Exists(group.into(), responder);
+    pub async fn exists(&self, group: &str) -> Result<bool, GroupError> {
+        let message = |responder| ShardMessage::Exists(group.into(), responder);
         Ok(self.service.submit(group, message).await?.wait().await?)
     }
 
     /// Queues offsets that take effect when the producer's transaction commits.
     ///
     /// # Errors
-    /// As [`Coordinator::submit`].
-    pub async fn stage(&self, group: &str, staged: Staged) -> Result<Answer<CommitReply>, Refusal> {
-        let message = |responder| Message::Stage(group.into(), staged, Ticket(responder));
-        Ok(Answer(self.service.submit(group, message).await?))
+    /// As [`GroupCoordinator::submit`].
+    pub async fn commit_transactional(
+        &self,
+        group: &str,
+        commit: TransactionalCommit,
+    ) -> Result<PendingReply<CommitReply>, GroupError> {
+        let message =
+            |responder| ShardMessage::TransactionalCommit(group.into(), commit, Ticket(responder));
+        Ok(PendingReply(self.service.submit(group, message).await?))
     }
 
     /// Writes a transaction marker to a partition of `__consumer_offsets`, and returns when it is
@@ -129,10 +137,10 @@ impl Coordinator {
     pub async fn end_transaction(
         &self,
         partition: i32,
-        ending: MarkerRequest,
+        marker: MarkerRequest,
         epoch: Option<i32>,
-    ) -> Result<(), Refusal> {
-        let message = |responder| Message::End(ending, epoch, Ticket(responder));
+    ) -> Result<(), GroupError> {
+        let message = |responder| ShardMessage::Marker(marker, epoch, Ticket(responder));
         self.service
             .submit_to(partition, message)
             .await?
@@ -143,21 +151,21 @@ impl Coordinator {
     /// The groups of all partitions that this broker leads.
     ///
     /// # Errors
-    /// [`Refusal::Loading`] while one of them is still being read.
-    pub async fn list(&self) -> Result<Vec<Listed>, Refusal> {
-        let listed = self.service.query_all(Message::List).await?;
+    /// [`GroupError::Loading`] while one of them is still being read.
+    pub async fn list(&self) -> Result<Vec<GroupSummary>, GroupError> {
+        let listed = self.service.query_all(ShardMessage::List).await?;
         Ok(listed.into_values().flatten().collect())
     }
 
     /// Up to `at_most` committed offsets of the groups that this broker coordinates.
     ///
     /// # Errors
-    /// As [`Coordinator::list`].
-    pub(super) async fn committed(&self, at_most: usize) -> Result<Looked, Refusal> {
-        let mut all = Looked::default();
+    /// As [`GroupCoordinator::list`].
+    pub(super) async fn committed(&self, at_most: usize) -> Result<OffsetSample, GroupError> {
+        let mut all = OffsetSample::default();
         for partition in self.service.led_partitions() {
             let limit = at_most.saturating_sub(all.committed.len());
-            let message = |responder| Message::Committed(limit, responder);
+            let message = |responder| ShardMessage::Committed(limit, responder);
             if let Some(page) = self.service.query(partition, message).await? {
                 all.committed.extend(page.committed);
                 all.more += page.more;
@@ -169,7 +177,7 @@ impl Coordinator {
     /// Deletes the offsets of deleted topics.
     pub async fn topics_deleted(&self, topics: BTreeSet<TopicId>) {
         for partition in self.service.led_partitions() {
-            let deleted = |_| Message::TopicsDeleted(topics.clone());
+            let deleted = |_| ShardMessage::TopicsDeleted(topics.clone());
             if self
                 .service
                 .submit_to::<()>(partition, deleted)
@@ -184,16 +192,16 @@ impl Coordinator {
 
     /// Refreshes the gauges of groups and members every ten seconds, until the future is dropped.
     /// `share_groups` returns the number of members of each share group, or `None` while they load.
-    pub async fn keep_counted<F: Future<Output = Option<Vec<usize>>>>(
+    pub async fn run_group_metrics<F: Future<Output = Option<Vec<usize>>>>(
         self: Arc<Self>,
         share_groups: impl Fn() -> F,
     ) {
         let mut share = Vec::new();
         loop {
-            tokio::time::sleep(COUNT_EVERY).await;
+            tokio::time::sleep(COUNT_INTERVAL).await;
             // While groups are loading, the previous count stays.
             share = share_groups().await.unwrap_or(share);
-            if let Ok(counted) = self.service.query_all(Message::Count).await {
+            if let Ok(counted) = self.service.query_all(ShardMessage::Count).await {
                 let empty = share.iter().filter(|members| **members == 0).count();
                 let by_state = Membership::STATE_NAMES.map(|state| {
                     let groups: usize =
@@ -215,7 +223,7 @@ impl Coordinator {
     }
 }
 
-impl From<CoordinatorError> for Refusal {
+impl From<CoordinatorError> for GroupError {
     fn from(error: CoordinatorError) -> Self {
         use CoordinatorError as Error;
         match error {
@@ -230,14 +238,14 @@ impl From<CoordinatorError> for Refusal {
 
 /// The reply to a submitted event.
 #[derive(Debug)]
-pub struct Answer<T>(PendingResponse<T>);
+pub struct PendingReply<T>(PendingResponse<T>);
 
-impl<T> Answer<T> {
+impl<T> PendingReply<T> {
     /// Waits for the reply.
     ///
     /// # Errors
     /// If the group is loading, or this broker is not, or no longer, its coordinator.
-    pub async fn wait(self) -> Result<T, Refusal> {
+    pub async fn wait(self) -> Result<T, GroupError> {
         Ok(self.0.wait().await?)
     }
 }

@@ -18,11 +18,11 @@ pub use super::record::Name;
 pub use logd_coordinator::{Millis, Producer, WriteError};
 
 /// Identifies one [`Effect::Persist`] until its outcome comes back.
-pub type Token = u64;
+pub type WriteToken = u64;
 
 /// Why a request to a group failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum GroupError {
     /// A group id that is empty where one is needed.
     #[error("the group id is empty")]
     InvalidGroupId,
@@ -109,9 +109,9 @@ impl<T: Send + 'static> Ticket<T> {
     }
 
     /// Consumes the ticket. The response is delivered by [`Reply::send`].
-    pub fn accept(self, answer: T) -> Reply {
+    pub fn accept(self, response: T) -> Reply {
         // The requester may have stopped waiting.
-        Reply(Box::new(move || drop(self.0.send(answer))))
+        Reply(Box::new(move || drop(self.0.send(response))))
     }
 }
 
@@ -142,7 +142,7 @@ pub struct Protocol {
 
 /// A JoinGroup request.
 #[derive(Clone, Debug)]
-pub struct Join {
+pub struct ClassicJoinRequest {
     /// Empty for a member that has none yet.
     pub member_id: Name,
     /// The id to issue if one is needed. It is random, so the caller supplies it.
@@ -162,9 +162,9 @@ pub struct Join {
     /// In the member's order of preference.
     pub protocols: Vec<Protocol>,
     /// The client can repeat a join with the member id from the response (version 4 and later).
-    pub takes_member_id: bool,
+    pub supports_member_id_required: bool,
     /// The client understands that a leader may keep its assignment (version 9 and later).
-    pub takes_skip: bool,
+    pub supports_skip_assignment: bool,
     /// The client's reason for joining, which is logged.
     pub reason: Option<Name>,
 }
@@ -182,7 +182,7 @@ pub struct JoinedMember {
 
 /// A successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub struct ClassicJoinResponse {
     /// The generation joined.
     pub generation: i32,
     /// The group's protocol type.
@@ -203,16 +203,16 @@ pub struct Joined {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinReply {
     /// The member has joined the generation.
-    Joined(Joined),
+    Joined(ClassicJoinResponse),
     /// Join again with this id.
     MemberIdRequired(Name),
     /// The member may not join.
-    Refused(Refusal),
+    Refused(GroupError),
 }
 
 /// A SyncGroup request. The leader's carries the assignments of all members.
 #[derive(Clone, Debug)]
-pub struct Sync {
+pub struct ClassicSyncRequest {
     /// The sender.
     pub member_id: Name,
     /// The generation it joined.
@@ -229,7 +229,7 @@ pub struct Sync {
 
 /// A successful SyncGroup response, with the member's assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Synced {
+pub struct ClassicSyncResponse {
     /// The group's protocol type.
     pub protocol_type: Name,
     /// The chosen protocol.
@@ -239,11 +239,11 @@ pub struct Synced {
 }
 
 /// The response to a [`ClassicSyncRequest`].
-pub type SyncReply = Result<Synced, Refusal>;
+pub type SyncReply = Result<ClassicSyncResponse, GroupError>;
 
 /// A Heartbeat request of the classic protocol.
 #[derive(Clone, Debug)]
-pub struct Heartbeat {
+pub struct ClassicHeartbeat {
     /// The sender.
     pub member_id: Name,
     /// The generation that the member has joined.
@@ -254,7 +254,7 @@ pub struct Heartbeat {
 
 /// A member in a LeaveGroup request, named by member id, instance id or both.
 #[derive(Clone, Debug)]
-pub struct Leaving {
+pub struct LeavingMember {
     /// Empty if only the instance is named (an administrator removes a static member).
     pub member_id: Name,
     /// Set for a static member.
@@ -264,16 +264,16 @@ pub struct Leaving {
 }
 
 /// The result of an operation that returns no value, such as for one item of a request.
-pub type Verdict = Result<(), Refusal>;
+pub type GroupResult = Result<(), GroupError>;
 
 /// One result for each item of a request, in order, or one error for the whole request.
-pub type Verdicts = Result<Vec<Verdict>, Refusal>;
+pub type ItemResults = Result<Vec<GroupResult>, GroupError>;
 
 /// A reply that waits for a record to be committed.
-pub(super) type Parked = (Ticket<Verdicts>, Vec<Verdict>);
+pub(super) type DelayedReply = (Ticket<ItemResults>, Vec<GroupResult>);
 
 /// The response to LeaveGroup, with one result per member.
-pub type LeaveReply = Verdicts;
+pub type LeaveReply = ItemResults;
 
 /// One offset of a commit.
 #[derive(Clone, Debug)]
@@ -294,7 +294,7 @@ pub struct OffsetToCommit {
 
 /// An OffsetCommit or TxnOffsetCommit request.
 #[derive(Clone, Debug)]
-pub struct Commit {
+pub struct CommitRequest {
     /// Empty for a client that manages its assignment itself.
     pub member_id: Name,
     /// Negative for a client that manages its assignment itself.
@@ -310,15 +310,15 @@ pub struct Commit {
 }
 
 /// The response to a [`CommitRequest`], with one result per offset.
-pub type CommitReply = Verdicts;
+pub type CommitReply = ItemResults;
 
 /// The partitions that an OffsetFetch request asks for.
 #[derive(Clone, Debug)]
-pub enum Wanted {
+pub enum OffsetSelection {
     /// All committed offsets.
     All,
     /// These partitions, in this order.
-    These(Vec<(Name, i32)>),
+    Partitions(Vec<(Name, i32)>),
 }
 
 /// A topic, a partition and its committed offset, if it has one.
@@ -326,7 +326,7 @@ pub type FetchedOffset = (Name, i32, Option<CommittedOffset>);
 
 /// The response to OffsetFetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fetched {
+pub struct FetchedOffsets {
     pub offsets: Vec<FetchedOffset>,
     /// Partitions whose offsets may still change, because an open transaction has offsets for them.
     pub unstable: BTreeSet<(Name, i32)>,
@@ -351,7 +351,7 @@ pub struct MemberDescription {
 
 /// A classic group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Description {
+pub struct ClassicDescription {
     /// One of Kafka's state names.
     pub state: &'static str,
     /// Empty for a group that only stores offsets.
@@ -366,40 +366,40 @@ pub struct Description {
 #[derive(Debug)]
 pub enum Event {
     /// JoinGroup.
-    Join(Ticket<JoinReply>, Join),
+    Join(Ticket<JoinReply>, ClassicJoinRequest),
     /// SyncGroup.
-    Sync(Ticket<SyncReply>, Sync),
+    Sync(Ticket<SyncReply>, ClassicSyncRequest),
     /// Heartbeat.
-    Heartbeat(Ticket<Result<(), Refusal>>, Heartbeat),
+    Heartbeat(Ticket<Result<(), GroupError>>, ClassicHeartbeat),
     /// LeaveGroup.
-    Leave(Ticket<LeaveReply>, Vec<Leaving>),
+    Leave(Ticket<LeaveReply>, Vec<LeavingMember>),
     /// OffsetCommit.
-    Commit(Ticket<CommitReply>, Commit),
+    Commit(Ticket<CommitReply>, CommitRequest),
     /// OffsetFetch, with the member id and epoch if the request has them.
     FetchOffsets(
-        Ticket<Result<Fetched, Refusal>>,
-        Wanted,
+        Ticket<Result<FetchedOffsets, GroupError>>,
+        OffsetSelection,
         Option<(Name, i32)>,
     ),
     /// ConsumerGroupHeartbeat.
     ConsumerHeartbeat(
-        Ticket<Result<HeartbeatResponse, Refusal>>,
+        Ticket<Result<HeartbeatResponse, GroupError>>,
         Box<ConsumerHeartbeat>,
     ),
     /// ConsumerGroupDescribe.
-    ConsumerDescribe(Ticket<Result<ConsumerDescription, Refusal>>),
+    ConsumerDescribe(Ticket<Result<ConsumerDescription, GroupError>>),
     /// A target assignment was computed in the background.
     Assigned(AssignmentResult),
     /// TxnOffsetCommit. The offsets take effect when this producer's transaction commits.
-    Stage(Ticket<CommitReply>, Commit, Producer),
+    TransactionalCommit(Ticket<CommitReply>, CommitRequest, Producer),
     /// The transaction of the producer with this id has ended. The flag is true if it committed.
-    Ended(i64, bool),
+    TransactionEnded(i64, bool),
     /// DescribeGroups.
-    Describe(Ticket<Result<Description, Refusal>>),
+    Describe(Ticket<Result<ClassicDescription, GroupError>>),
     /// DeleteGroups.
-    Delete(Ticket<Result<(), Refusal>>),
+    Delete(Ticket<Result<(), GroupError>>),
     /// OffsetDelete, with one result per partition, in order.
-    DeleteOffsets(Ticket<Verdicts>, Vec<(Name, i32)>),
+    DeleteOffsets(Ticket<ItemResults>, Vec<(Name, i32)>),
     /// These topics were deleted, so their offsets must be deleted too. They are named by id,
     /// because a new topic with the same name may already have offsets.
     TopicsDeleted(BTreeSet<TopicId>),
@@ -408,9 +408,9 @@ pub enum Event {
     /// A deadline may have passed.
     Tick,
     /// The record of this token is applied.
-    Persisted(Token),
+    Persisted(WriteToken),
     /// The record of this token was refused and will never appear.
-    PersistFailed(Token, WriteError),
+    PersistFailed(WriteToken, WriteError),
 }
 
 impl Event {
@@ -427,8 +427,8 @@ impl Event {
             Event::Heartbeat(..)
             | Event::Commit(..)
             | Event::FetchOffsets(..)
-            | Event::Stage(..)
-            | Event::Ended(..)
+            | Event::TransactionalCommit(..)
+            | Event::TransactionEnded(..)
             | Event::Describe(..)
             | Event::ConsumerDescribe(..)
             | Event::Assigned(..)
@@ -448,7 +448,7 @@ impl Event {
     }
 
     /// Fails the event's request with this error. Returns `None` if the event is not a request.
-    pub fn refuse(self, refusal: Refusal) -> Option<Reply> {
+    pub fn refuse(self, refusal: GroupError) -> Option<Reply> {
         match self {
             Event::Join(ticket, _) => Some(ticket.accept(JoinReply::Refused(refusal))),
             Event::Sync(ticket, _) => Some(ticket.accept(Err(refusal))),
@@ -456,7 +456,7 @@ impl Event {
                 Some(ticket.accept(Err(refusal)))
             }
             Event::Leave(ticket, _) => Some(ticket.accept(Err(refusal))),
-            Event::Commit(ticket, _) | Event::Stage(ticket, ..) => {
+            Event::Commit(ticket, _) | Event::TransactionalCommit(ticket, ..) => {
                 Some(ticket.accept(Err(refusal)))
             }
             Event::DeleteOffsets(ticket, _) => Some(ticket.accept(Err(refusal))),
@@ -466,7 +466,7 @@ impl Event {
             Event::Describe(ticket) => Some(ticket.accept(Err(refusal))),
             Event::TopicsDeleted(..)
             | Event::Assigned(..)
-            | Event::Ended(..)
+            | Event::TransactionEnded(..)
             | Event::Expire
             | Event::Tick
             | Event::Persisted(..)
@@ -484,11 +484,11 @@ pub enum Effect {
     /// [`Event::PersistFailed`]. Appends of one group keep their order.
     Persist {
         /// Identifies the write in the event that reports its outcome.
-        token: Token,
+        token: WriteToken,
         /// These must be written in one batch.
         records: Vec<Record>,
         /// The producer whose transaction the records belong to.
-        staged_by: Option<Producer>,
+        producer: Option<Producer>,
     },
     /// Log this line.
     Log(String),

@@ -7,10 +7,10 @@ use crate::classic::ClassicGroup;
 use crate::commit::{Deletion, OffsetManager, validate_offsets};
 use crate::consumer::{AssignmentJob, Context, Journal, Replay};
 use crate::event::{
-    Commit, Effect, Event, Millis, Name, Producer, Refusal, Ticket, Token, Verdict, Verdicts,
-    WriteError,
+    CommitRequest, Effect, Event, GroupError, GroupResult, ItemResults, Millis, Name, Producer,
+    Ticket, WriteError, WriteToken,
 };
-use crate::limits::Limits;
+use crate::limits::GroupLimits;
 use crate::membership::Membership;
 use crate::outbox::Outbox;
 use crate::record::Record;
@@ -21,7 +21,7 @@ const DEFERRED_MAX: usize = 10_000;
 #[derive(Debug)]
 pub(super) struct Group {
     pub id: Name,
-    pub limits: Limits,
+    pub limits: GroupLimits,
     pub membership: Membership,
     pub offsets: OffsetManager,
     journal: Journal,
@@ -32,7 +32,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub fn new(id: Name, limits: Limits) -> Self {
+    pub fn new(id: Name, limits: GroupLimits) -> Self {
         Self {
             limits,
             membership: Membership::Classic(ClassicGroup::new(limits)),
@@ -46,7 +46,7 @@ impl Group {
     }
 
     /// The limits apply from the next event on.
-    pub fn set_limits(&mut self, limits: Limits) {
+    pub fn set_limits(&mut self, limits: GroupLimits) {
         self.limits = limits;
         if let Membership::Classic(group) = &mut self.membership {
             group.limits = limits;
@@ -68,7 +68,7 @@ impl Group {
             } => self
                 .offsets
                 .store
-                .enter((topic, partition), value, staged_by),
+                .apply((topic, partition), value, staged_by),
             Record::Group(record) => {
                 let mut group = ClassicGroup::new(self.limits);
                 if let Some(record) = record {
@@ -87,7 +87,7 @@ impl Group {
         {
             self.membership = Membership::Consumer(group);
         } else if let Membership::Classic(group) = &mut self.membership {
-            group.wake(now, &mut self.out);
+            group.activate(now, &mut self.out);
         }
     }
 
@@ -156,7 +156,7 @@ impl Group {
             self.dispatch(now, catalog, event);
         } else if self.deferred.len() < DEFERRED_MAX {
             self.deferred.push_back(event);
-        } else if let Some(reply) = event.refuse(Refusal::NotAvailable) {
+        } else if let Some(reply) = event.refuse(GroupError::NotAvailable) {
             self.out.reply(reply);
         }
     }
@@ -178,7 +178,7 @@ impl Group {
 
     fn dispatch(&mut self, now: Millis, catalog: &Catalog, event: Event) {
         if event.needs_existing_group() && self.is_vacant() {
-            if let Some(reply) = event.refuse(Refusal::NotFound) {
+            if let Some(reply) = event.refuse(GroupError::NotFound) {
                 self.out.reply(reply);
             }
             return;
@@ -201,23 +201,27 @@ impl Group {
                 cx.out.reply(ticket.accept(membership.describe_consumer()))
             }
             Event::Commit(ticket, commit) => self.commit(now, catalog, ticket, commit, None),
-            Event::Stage(ticket, commit, producer) => {
+            Event::TransactionalCommit(ticket, commit, producer) => {
                 self.commit(now, catalog, ticket, commit, Some(producer))
             }
-            Event::Ended(producer, commits) => self.offsets.store.ended(producer, commits),
-            Event::FetchOffsets(ticket, wanted, member) => {
+            Event::TransactionEnded(producer, commits) => {
+                self.offsets.store.end_transaction(producer, commits)
+            }
+            Event::FetchOffsets(ticket, selection, member) => {
                 let fetched = membership
                     .check_fetch(member)
-                    .map(|()| self.offsets.store.fetch(wanted));
+                    .map(|()| self.offsets.store.fetch(selection));
                 self.out.reply(ticket.accept(fetched));
             }
             Event::Delete(ticket) if membership.is_empty() => self.delete(Some(ticket)),
-            Event::Delete(ticket) => cx.out.reply(ticket.accept(Err(Refusal::NonEmpty))),
-            Event::DeleteOffsets(ticket, places) => match membership.subscribed_topics(catalog) {
-                Some(in_use) => self
-                    .offsets
-                    .delete_unused(ticket, places, &in_use, &mut self.out),
-                None => self.out.reply(ticket.accept(Err(Refusal::NonEmpty))),
+            Event::Delete(ticket) => cx.out.reply(ticket.accept(Err(GroupError::NonEmpty))),
+            Event::DeleteOffsets(ticket, partitions) => match membership.subscribed_topics(catalog)
+            {
+                Some(in_use) => {
+                    self.offsets
+                        .delete_unused(ticket, partitions, &in_use, &mut self.out)
+                }
+                None => self.out.reply(ticket.accept(Err(GroupError::NonEmpty))),
             },
             Event::TopicsDeleted(topics) => self.offsets.on_topics_deleted(&topics, &mut self.out),
             Event::Expire => self.expire(now, catalog),
@@ -238,13 +242,15 @@ impl Group {
         &mut self,
         now: Millis,
         catalog: &Catalog,
-        ticket: Ticket<Verdicts>,
-        commit: Commit,
+        ticket: Ticket<ItemResults>,
+        commit: CommitRequest,
         staged_by: Option<Producer>,
     ) {
         let admitted = match commit.generation >= 0 && self.is_vacant() {
-            true if staged_by.is_some() || commit.supports_member_epoch => Err(Refusal::NotFound),
-            true => Err(Refusal::IllegalGeneration),
+            true if staged_by.is_some() || commit.supports_member_epoch => {
+                Err(GroupError::NotFound)
+            }
+            true => Err(GroupError::IllegalGeneration),
             false => self
                 .membership
                 .admit_commit(now, &commit, staged_by.is_some()),
@@ -258,12 +264,12 @@ impl Group {
             .commit(ticket, validated, staged_by, &mut self.out);
     }
 
-    fn delete(&mut self, ticket: Option<Ticket<Verdict>>) {
-        let (places, tombstones) = (self.offsets.store.all(), self.membership.tombstones());
-        if !places.is_empty() || !tombstones.is_empty() {
+    fn delete(&mut self, ticket: Option<Ticket<GroupResult>>) {
+        let (partitions, tombstones) = (self.offsets.store.all(), self.membership.tombstones());
+        if !partitions.is_empty() || !tombstones.is_empty() {
             return self.offsets.delete(
                 Deletion::Group { ticket, tombstones },
-                places,
+                partitions,
                 &mut self.out,
             );
         }
@@ -300,7 +306,7 @@ impl Group {
         }
     }
 
-    fn on_written(&mut self, now: Millis, token: Token, outcome: Result<(), WriteError>) {
+    fn on_written(&mut self, now: Millis, token: WriteToken, outcome: Result<(), WriteError>) {
         let out = &mut self.out;
         if self.offsets.on_written(token, outcome, out) {
             self.membership = Membership::Classic(ClassicGroup::new(self.limits));
@@ -314,7 +320,7 @@ impl Group {
             let refused = self
                 .deferred
                 .drain(..)
-                .filter_map(|event| event.refuse(Refusal::NotAvailable));
+                .filter_map(|event| event.refuse(GroupError::NotAvailable));
             refused.for_each(|reply| out.reply(reply));
         }
     }

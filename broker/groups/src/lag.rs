@@ -5,8 +5,8 @@
 //! Lag in seconds is the age of the first record at or after the committed offset. It costs a read,
 //! so it is computed only for the series that are exported.
 
-use crate::coordinator::Coordinator;
-use crate::event::{Name, Refusal};
+use crate::coordinator::GroupCoordinator;
+use crate::event::{GroupError, Name};
 use futures_util::future::BoxFuture;
 use logd_base::metrics::{self, GroupLag, HiddenLags};
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 const STALE_ROUNDS_MAX: u32 = 3;
 
 /// Limits the committed offsets that one refresh reads, to a few megabytes.
-pub(super) const LOOKED_AT_MAX: usize = 50_000;
+pub(super) const OFFSETS_READ_MAX: usize = 50_000;
 
 /// A partition's high watermark and log start offset. The later of two observations compares greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ pub trait TimestampSource: Send {
 
 /// What a group has committed for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
+pub struct GroupOffset {
     pub group: Name,
     pub topic: Name,
     pub partition: i32,
@@ -65,12 +65,12 @@ pub struct Committed {
 
 /// Committed offsets up to a limit, and the number of those beyond it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Looked {
-    pub committed: Vec<Committed>,
+pub struct OffsetSample {
+    pub committed: Vec<GroupOffset>,
     pub more: usize,
 }
 
-impl Committed {
+impl GroupOffset {
     /// How many offsets left the log before the group committed them.
     fn deleted(&self, watermarks: &HighWatermarks) -> u64 {
         match watermarks.get(&(self.topic.clone(), self.partition)) {
@@ -86,16 +86,16 @@ impl Committed {
 
 /// The `shown_max` largest lags in records, in descending order. Those with deleted records come first.
 fn lags(
-    looked: Looked,
+    sample: OffsetSample,
     watermarks: &HighWatermarks,
     shown_max: usize,
-) -> (Vec<(Committed, u64)>, HiddenLags) {
+) -> (Vec<(GroupOffset, u64)>, HiddenLags) {
     let mut hidden = HiddenLags {
-        over_limit: looked.more,
+        over_limit: sample.more,
         elsewhere: 0,
     };
-    let mut lags = Vec::with_capacity(looked.committed.len());
-    for c in looked.committed {
+    let mut lags = Vec::with_capacity(sample.committed.len());
+    for c in sample.committed {
         // A negative offset means that nothing is committed.
         let watermark = watermarks.get(&(c.topic.clone(), c.partition));
         let Some(watermark) = watermark.filter(|_| c.offset >= 0) else {
@@ -122,7 +122,7 @@ fn lags(
 }
 
 /// The distinct positions that have lag.
-fn lagging_positions(lags: &[(Committed, u64)]) -> Vec<(Name, i32, i64)> {
+fn lagging_positions(lags: &[(GroupOffset, u64)]) -> Vec<(Name, i32, i64)> {
     let mut seen = HashSet::new();
     lags.iter()
         .filter(|(_, records)| *records > 0)
@@ -133,7 +133,7 @@ fn lagging_positions(lags: &[(Committed, u64)]) -> Vec<(Name, i32, i64)> {
 
 /// `now` is the time since the Unix epoch.
 fn with_ages(
-    lags: Vec<(Committed, u64)>,
+    lags: Vec<(GroupOffset, u64)>,
     watermarks: &HighWatermarks,
     timestamps: &RecordTimestamps,
     now: Duration,
@@ -161,9 +161,9 @@ fn with_ages(
 
 /// Refreshes the lag metrics until the future is dropped. `share_positions` returns the positions
 /// of share groups, up to the given limit.
-pub async fn keep(
-    coordinator: Arc<Coordinator>,
-    share_positions: impl Fn(usize) -> BoxFuture<'static, Vec<Committed>> + Send + Sync,
+pub async fn refresh_metrics(
+    coordinator: Arc<GroupCoordinator>,
+    share_positions: impl Fn(usize) -> BoxFuture<'static, Vec<GroupOffset>> + Send + Sync,
     mut source: impl HighWatermarkSource,
     mut timestamp_source: impl TimestampSource,
     shown_max: impl Fn() -> usize + Send,
@@ -172,11 +172,11 @@ pub async fn keep(
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
         let read = || async {
-            let mut offsets = coordinator.committed(LOOKED_AT_MAX).await?;
+            let mut offsets = coordinator.committed(OFFSETS_READ_MAX).await?;
             offsets
                 .committed
-                .extend(share_positions(LOOKED_AT_MAX).await);
-            Ok::<_, Refusal>(offsets)
+                .extend(share_positions(OFFSETS_READ_MAX).await);
+            Ok::<_, GroupError>(offsets)
         };
         let mut offsets = match tokio::time::timeout(REFRESH_INTERVAL, read()).await {
             Ok(Ok(offsets)) => offsets,
@@ -215,13 +215,13 @@ mod tests {
 
     #[test]
     fn lag_is_the_high_watermark_minus_the_committed_offset() {
-        let committed = |partition, offset| Committed {
+        let committed = |partition, offset| GroupOffset {
             group: "g".into(),
             topic: "t".into(),
             partition,
             offset,
         };
-        let looked = Looked {
+        let sample = OffsetSample {
             committed: vec![
                 committed(0, 40),
                 committed(1, 100),
@@ -234,7 +234,7 @@ mod tests {
         // Partition 1 is offline, and partition 4 does not exist.
         let log = Watermarks { high: 100, low: 0 };
         let watermarks = (0..4).map(|p| (("t".into(), p), (p != 1).then_some(log)));
-        let (lags, hidden) = lags(looked, &watermarks.collect(), 10);
+        let (lags, hidden) = lags(sample, &watermarks.collect(), 10);
         let records: Vec<_> = lags.iter().map(|(c, lag)| (c.partition, *lag)).collect();
         assert_eq!(records, [(0, 60), (2, 0)]);
         let expected = HiddenLags {
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn an_unknown_age_is_not_zero() {
         let lag = |offset, records| {
-            let committed = Committed {
+            let committed = GroupOffset {
                 group: "g".into(),
                 topic: "t".into(),
                 partition: 0,
@@ -257,8 +257,8 @@ mod tests {
         };
         let lags: Vec<_> = [1, 1, 2, 3, 4, 5].map(|offset| lag(offset, 9)).into();
         let lags = [lags, vec![lag(6, 0)]].concat();
-        let wanted: Vec<i64> = lagging_positions(&lags).iter().map(|at| at.2).collect();
-        assert_eq!(wanted, [1, 2, 3, 4, 5]);
+        let offsets: Vec<i64> = lagging_positions(&lags).iter().map(|at| at.2).collect();
+        assert_eq!(offsets, [1, 2, 3, 4, 5]);
         // In the past, in the future, only a marker, and no timestamp. The lookup of offset 5 failed.
         let found = [
             (1, Some(4_000)),
@@ -280,12 +280,13 @@ mod tests {
 
     #[test]
     fn deleted_records_are_counted_and_exported_before_larger_lags() {
-        let committed = [(0, 10), (0, 90), (0, -1), (1, 0)].map(|(partition, offset)| Committed {
-            group: "g".into(),
-            topic: "t".into(),
-            partition,
-            offset,
-        });
+        let committed =
+            [(0, 10), (0, 90), (0, -1), (1, 0)].map(|(partition, offset)| GroupOffset {
+                group: "g".into(),
+                topic: "t".into(),
+                partition,
+                offset,
+            });
         let watermarks = HighWatermarks::from(
             [(0, 90, 100), (1, 0, 5000)]
                 .map(|(p, low, high)| (("t".into(), p), Some(Watermarks { high, low }))),
@@ -294,10 +295,10 @@ mod tests {
             committed.each_ref().map(|c| c.deleted(&watermarks)),
             [80, 0, 0, 0]
         );
-        let looked = Looked {
+        let sample = OffsetSample {
             committed: committed.to_vec(),
             more: 0,
         };
-        assert_eq!(lags(looked, &watermarks, 1).0, [(committed[0].clone(), 90)]);
+        assert_eq!(lags(sample, &watermarks, 1).0, [(committed[0].clone(), 90)]);
     }
 }

@@ -6,9 +6,9 @@
 
 mod background;
 mod coordinator;
-mod groups;
 mod lag;
 mod settings;
+mod shard;
 
 // Pure state machines.
 mod catalog;
@@ -24,26 +24,26 @@ mod offsets;
 mod outbox;
 pub mod re2;
 mod record;
-mod staging;
+mod transactions;
 
 /// The internal topic that stores groups and their offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 pub use catalog::{Catalog, Requester, StaticCatalog, TopicCatalog};
-pub use coordinator::{Answer, Coordinator};
+pub use coordinator::{GroupCoordinator, PendingReply};
 pub use event::*;
-pub use groups::{Listed, Staged};
 pub use lag::{
-    Committed, HighWatermarkSource, HighWatermarks, RecordTimestamps, TimestampSource, Watermarks,
-    keep as keep_lags,
+    GroupOffset, HighWatermarkSource, HighWatermarks, RecordTimestamps, TimestampSource,
+    Watermarks, refresh_metrics as refresh_lag_metrics,
 };
-pub use limits::Limits;
+pub use limits::GroupLimits;
 pub use record::{CommittedOffset, GroupRecord, MemberRecord, Record, TopicId};
-pub use settings::Settings;
+pub use settings::GroupCoordinatorSettings;
+pub use shard::{GroupSummary, TransactionalCommit};
 
 #[cfg(test)]
-mod random_tests;
+mod coordinator_tests;
 #[cfg(test)]
-mod shell_tests;
+mod random_tests;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use logd_base::config::group::ConsumerSettings;
 
 /// A group's effective settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct GroupLimits {
     /// `group.min.session.timeout.ms`
     pub session_timeout_ms_min: Millis,
     /// `group.max.session.timeout.ms`
@@ -22,10 +22,10 @@ pub struct Limits {
     pub consumer: ConsumerSettings,
 }
 
-impl Default for Limits {
+impl Default for GroupLimits {
     /// Kafka's defaults.
-    fn default() -> Limits {
-        Limits {
+    fn default() -> GroupLimits {
+        GroupLimits {
             session_timeout_ms_min: 6_000,
             session_timeout_ms_max: 1_800_000,
             initial_rebalance_delay_ms: 3_000,

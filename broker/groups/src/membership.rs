@@ -7,11 +7,11 @@ use crate::consumer::{
     HeartbeatResponse, JOIN_EPOCH, PROTOCOL_TYPE,
 };
 use crate::event::{
-    Commit, Description, Heartbeat, Join, JoinReply, LeaveReply, Leaving, Millis, Name, Refusal,
-    Sync, SyncReply, Ticket, Verdict,
+    ClassicDescription, ClassicHeartbeat, ClassicJoinRequest, ClassicSyncRequest, CommitRequest,
+    GroupError, GroupResult, JoinReply, LeaveReply, LeavingMember, Millis, Name, SyncReply, Ticket,
 };
-use crate::limits::Limits;
-use crate::offsets::InUse;
+use crate::limits::GroupLimits;
+use crate::offsets::TopicsInUse;
 use crate::record::Record;
 use std::collections::BTreeSet;
 
@@ -87,14 +87,14 @@ impl Membership {
         }
     }
 
-    pub fn next_deadline(&self, limits: &Limits) -> Option<Millis> {
+    pub fn next_deadline(&self, limits: &GroupLimits) -> Option<Millis> {
         match self {
             Self::Classic(group) => group.next_deadline(),
             Self::Consumer(group) => group.next_deadline(limits),
         }
     }
 
-    pub fn topics_in_use(&self, catalog: &Catalog) -> InUse {
+    pub fn topics_in_use(&self, catalog: &Catalog) -> TopicsInUse {
         match self {
             Self::Classic(group) => group.topics_in_use(),
             Self::Consumer(group) => group.topics_in_use(catalog),
@@ -102,7 +102,7 @@ impl Membership {
     }
 
     /// The topics whose offsets may not be deleted. `None` if the members are not consumers.
-    pub fn subscribed_topics(&self, catalog: &Catalog) -> Option<InUse> {
+    pub fn subscribed_topics(&self, catalog: &Catalog) -> Option<TopicsInUse> {
         match self {
             Self::Classic(group) => group.subscribed_topics(),
             Self::Consumer(group) => Some(group.topics_in_use(catalog)),
@@ -118,28 +118,38 @@ impl Membership {
         }
     }
 
-    pub fn describe_classic(&self) -> Result<Description, Refusal> {
+    pub fn describe_classic(&self) -> Result<ClassicDescription, GroupError> {
         match self {
             Self::Classic(group) => Ok(group.describe()),
-            Self::Consumer(_) => Err(Refusal::NotFound),
+            Self::Consumer(_) => Err(GroupError::NotFound),
         }
     }
 
-    pub fn describe_consumer(&self) -> Result<ConsumerDescription, Refusal> {
+    pub fn describe_consumer(&self) -> Result<ConsumerDescription, GroupError> {
         match self {
-            Self::Classic(_) => Err(Refusal::NotFound),
+            Self::Classic(_) => Err(GroupError::NotFound),
             Self::Consumer(group) => Ok(group.describe()),
         }
     }
 
-    pub fn join(&mut self, ticket: Ticket<JoinReply>, join: Join, cx: &mut Context<'_>) {
+    pub fn join(
+        &mut self,
+        ticket: Ticket<JoinReply>,
+        join: ClassicJoinRequest,
+        cx: &mut Context<'_>,
+    ) {
         match self {
             Self::Classic(group) => group.on_join(cx.now, ticket, join, cx.out),
             Self::Consumer(group) => group.on_classic_join(ticket, join, cx),
         }
     }
 
-    pub fn sync(&mut self, ticket: Ticket<SyncReply>, sync: Sync, cx: &mut Context<'_>) {
+    pub fn sync(
+        &mut self,
+        ticket: Ticket<SyncReply>,
+        sync: ClassicSyncRequest,
+        cx: &mut Context<'_>,
+    ) {
         match self {
             Self::Classic(group) => group.on_sync(cx.now, ticket, sync, cx.out),
             Self::Consumer(group) => group.on_classic_sync(ticket, &sync, cx),
@@ -149,7 +159,7 @@ impl Membership {
     pub fn leave(
         &mut self,
         ticket: Ticket<LeaveReply>,
-        leaving: Vec<Leaving>,
+        leaving: Vec<LeavingMember>,
         cx: &mut Context<'_>,
     ) {
         match self {
@@ -167,15 +177,15 @@ impl Membership {
 
     pub fn heartbeat(
         &mut self,
-        ticket: Ticket<Verdict>,
-        heartbeat: &Heartbeat,
+        ticket: Ticket<GroupResult>,
+        heartbeat: &ClassicHeartbeat,
         cx: &mut Context<'_>,
     ) {
-        let verdict = match self {
+        let result = match self {
             Self::Classic(group) => group.on_heartbeat(cx.now, heartbeat),
             Self::Consumer(group) => group.on_classic_heartbeat(heartbeat, cx),
         };
-        cx.out.reply(ticket.accept(verdict));
+        cx.out.reply(ticket.accept(result));
     }
 
     pub fn on_assigned(&mut self, result: AssignmentResult, cx: &mut Context<'_>) {
@@ -184,9 +194,14 @@ impl Membership {
         }
     }
 
-    pub fn admit_commit(&mut self, now: Millis, commit: &Commit, transactional: bool) -> Verdict {
+    pub fn admit_commit(
+        &mut self,
+        now: Millis,
+        commit: &CommitRequest,
+        transactional: bool,
+    ) -> GroupResult {
         match self {
-            Self::Classic(group) if transactional => group.check_stage(commit),
+            Self::Classic(group) if transactional => group.check_transactional_commit(commit),
             Self::Classic(group) => group
                 .check_commit(commit)
                 .map(|()| group.metadata.renew_session(now, &commit.member_id)),
@@ -195,14 +210,18 @@ impl Membership {
     }
 
     /// The positions of those offsets in a commit that may belong to a deleted topic. A classic group does not know topic IDs.
-    pub fn offsets_of_deleted_topics(&self, commit: &Commit, catalog: &Catalog) -> BTreeSet<usize> {
+    pub fn offsets_of_deleted_topics(
+        &self,
+        commit: &CommitRequest,
+        catalog: &Catalog,
+    ) -> BTreeSet<usize> {
         match self {
             Self::Classic(_) => BTreeSet::new(),
             Self::Consumer(group) => group.offsets_of_deleted_topics(commit, catalog),
         }
     }
 
-    pub fn check_fetch(&self, member: Option<(Name, i32)>) -> Verdict {
+    pub fn check_fetch(&self, member: Option<(Name, i32)>) -> GroupResult {
         match (self, member) {
             (Self::Consumer(group), Some((id, epoch))) => group.check_fetch(&id, epoch),
             _ => Ok(()),
@@ -211,7 +230,7 @@ impl Membership {
 
     pub fn consumer_heartbeat(
         &mut self,
-        ticket: Ticket<Result<HeartbeatResponse, Refusal>>,
+        ticket: Ticket<Result<HeartbeatResponse, GroupError>>,
         request: ConsumerHeartbeat,
         cx: &mut Context<'_>,
     ) {
@@ -234,7 +253,7 @@ impl Membership {
         {
             let mut classic = ClassicGroup::new(*cx.limits);
             classic.metadata.restore_generation(cx.now, record);
-            classic.wake(cx.now, cx.out);
+            classic.activate(cx.now, cx.out);
             *self = Self::Classic(classic);
         }
     }
@@ -244,13 +263,13 @@ fn upgrade(
     classic: &mut ClassicGroup,
     request: &ConsumerHeartbeat,
     cx: &mut Context<'_>,
-) -> Result<ConsumerGroup, Refusal> {
+) -> Result<ConsumerGroup, GroupError> {
     // Removing the sender may have downgraded the group. Kafka's GROUP_ID_NOT_FOUND would be fatal to it.
     if request.member_epoch != JOIN_EPOCH {
-        return Err(Refusal::UnknownMember);
+        return Err(GroupError::UnknownMember);
     }
     if !classic.is_empty() && !cx.limits.consumer.migration_policy.allows_upgrade() {
-        return Err(Refusal::UpgradeRefused(
+        return Err(GroupError::UpgradeRefused(
             "group.consumer.migration.policy forbids it",
         ));
     }
@@ -260,7 +279,7 @@ fn upgrade(
             .protocol_type()
             .is_none_or(|name| &**name != PROTOCOL_TYPE)
     {
-        return Err(Refusal::UpgradeRefused("its members are not consumers"));
+        return Err(GroupError::UpgradeRefused("its members are not consumers"));
     }
     let group = ConsumerGroup::from_classic(
         classic.metadata.generation(),
@@ -268,6 +287,6 @@ fn upgrade(
         request,
         cx,
     )?;
-    classic.dismiss_waiting(cx.now, cx.out);
+    classic.fail_waiting_requests(cx.now, cx.out);
     Ok(group)
 }

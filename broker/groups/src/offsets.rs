@@ -7,36 +7,36 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use crate::event::{Fetched, Millis, Name, Producer, Token, Wanted};
+use crate::event::{FetchedOffsets, Millis, Name, OffsetSelection, Producer, WriteToken};
 use crate::record::{CommittedOffset, Record, TopicId};
 use logd_proto::collect::CollectBTree;
 
 /// A topic's name and a partition index.
-pub(super) type Place = (Name, i32);
+pub(super) type PartitionKey = (Name, i32);
 
 /// One write: the new offset of each partition, or `None` to delete it.
-pub(super) type Change = Vec<(Place, Option<CommittedOffset>)>;
+pub(super) type Change = Vec<(PartitionKey, Option<CommittedOffset>)>;
 
 #[derive(Debug, Default)]
-pub(super) struct Offsets {
-    committed: BTreeMap<Place, CommittedOffset>,
+pub(super) struct OffsetStore {
+    committed: BTreeMap<PartitionKey, CommittedOffset>,
     /// The offsets of open transactions with their producers, in log order. No list is empty.
-    staged: BTreeMap<Place, Vec<(Producer, CommittedOffset)>>,
+    transactional: BTreeMap<PartitionKey, Vec<(Producer, CommittedOffset)>>,
     /// The writes in flight, with the producer if they are transactional.
-    on_their_way: BTreeMap<Token, (Option<Producer>, Change)>,
+    in_flight: BTreeMap<WriteToken, (Option<Producer>, Change)>,
 }
 
-impl Offsets {
+impl OffsetStore {
     pub(super) fn is_empty(&self) -> bool {
-        self.committed.is_empty() && self.staged.is_empty() && self.on_their_way.is_empty()
+        self.committed.is_empty() && self.transactional.is_empty() && self.in_flight.is_empty()
     }
 
     /// Registers a write as in flight, and returns its records.
     pub(super) fn begin(
         &mut self,
-        token: Token,
+        token: WriteToken,
         change: Change,
-        staged_by: Option<Producer>,
+        transaction: Option<Producer>,
     ) -> Vec<Record> {
         let records = change
             .iter()
@@ -46,35 +46,39 @@ impl Offsets {
                 value: value.clone(),
             })
             .collect();
-        self.on_their_way.insert(token, (staged_by, change));
+        self.in_flight.insert(token, (transaction, change));
         records
     }
 
     /// Like [`Self::begin`], for deleting the offsets of these partitions.
-    pub(super) fn begin_forgetting(&mut self, token: Token, places: Vec<Place>) -> Vec<Record> {
-        let change = places.into_iter().map(|place| (place, None)).collect();
+    pub(super) fn begin_deletion(
+        &mut self,
+        token: WriteToken,
+        partitions: Vec<PartitionKey>,
+    ) -> Vec<Record> {
+        let change = partitions.into_iter().map(|key| (key, None)).collect();
         self.begin(token, change, None)
     }
 
     /// Applies a committed write. Ignores the tokens of writes that are not offsets.
-    pub(super) fn finish(&mut self, token: Token) {
-        if let Some((staged_by, change)) = self.on_their_way.remove(&token) {
-            for (place, value) in change {
-                self.enter(place, value, staged_by);
+    pub(super) fn finish(&mut self, token: WriteToken) {
+        if let Some((transaction, change)) = self.in_flight.remove(&token) {
+            for (key, value) in change {
+                self.apply(key, value, transaction);
             }
         }
     }
 
     /// Applies the producer's transactional offsets if it `commits`, and discards them otherwise.
-    pub(super) fn ended(&mut self, producer: i64, commits: bool) {
-        self.staged.retain(|place, staged| {
+    pub(super) fn end_transaction(&mut self, producer: i64, commits: bool) {
+        self.transactional.retain(|key, staged| {
             let last = staged.iter().rposition(|((by, _), _)| *by == producer);
             match last {
                 Some(last) if commits => {
                     // It supersedes the offsets that other transactions wrote before it.
-                    let counts = staged.drain(..=last).next_back();
-                    let counts = counts.map(|(_, offset)| (place.clone(), offset));
-                    self.committed.extend(counts);
+                    let latest = staged.drain(..=last).next_back();
+                    let latest = latest.map(|(_, offset)| (key.clone(), offset));
+                    self.committed.extend(latest);
                 }
                 _ => staged.retain(|((by, _), _)| *by != producer),
             }
@@ -83,51 +87,55 @@ impl Offsets {
     }
 
     /// Discards a write that failed.
-    pub(super) fn abandon(&mut self, token: Token) {
-        self.on_their_way.remove(&token);
+    pub(super) fn abandon(&mut self, token: WriteToken) {
+        self.in_flight.remove(&token);
     }
 
-    pub(super) fn committed(&self) -> impl Iterator<Item = (&Place, &CommittedOffset)> {
+    pub(super) fn committed(&self) -> impl Iterator<Item = (&PartitionKey, &CommittedOffset)> {
         self.committed.iter()
     }
 
-    pub(super) fn fetch(&self, wanted: Wanted) -> Fetched {
-        let coming = self.on_their_way.values();
-        let coming = coming.filter(|(staged_by, _)| staged_by.is_some());
-        let coming = coming.flat_map(|(_, change)| change.iter().map(|(place, _)| place));
-        let mut unstable: BTreeSet<Place> =
-            self.staged.keys().chain(coming).cloned().collect_btree();
-        if let Wanted::These(places) = &wanted
+    pub(super) fn fetch(&self, selection: OffsetSelection) -> FetchedOffsets {
+        let pending = self.in_flight.values();
+        let pending = pending.filter(|(transaction, _)| transaction.is_some());
+        let pending = pending.flat_map(|(_, change)| change.iter().map(|(key, _)| key));
+        let mut unstable: BTreeSet<PartitionKey> = self
+            .transactional
+            .keys()
+            .chain(pending)
+            .cloned()
+            .collect_btree();
+        if let OffsetSelection::Partitions(partitions) = &selection
             && !unstable.is_empty()
         {
-            let places: HashSet<&Place> = places.iter().collect();
-            unstable.retain(|place| places.contains(place));
+            let partitions: HashSet<&PartitionKey> = partitions.iter().collect();
+            unstable.retain(|key| partitions.contains(key));
         }
-        let offsets = match wanted {
-            Wanted::All => self
+        let offsets = match selection {
+            OffsetSelection::All => self
                 .committed
                 .iter()
                 .map(|((topic, partition), offset)| {
                     (topic.clone(), *partition, Some(offset.clone()))
                 })
                 .collect(),
-            Wanted::These(places) => places
+            OffsetSelection::Partitions(partitions) => partitions
                 .into_iter()
-                .map(|place| {
-                    let offset = self.committed.get(&place).cloned();
-                    (place.0, place.1, offset)
+                .map(|key| {
+                    let offset = self.committed.get(&key).cloned();
+                    (key.0, key.1, offset)
                 })
                 .collect(),
         };
-        Fetched { offsets, unstable }
+        FetchedOffsets { offsets, unstable }
     }
 
     /// All partitions that have an offset, for deleting the group. Includes those in flight, whose
     /// records precede the tombstones in the log.
-    pub(super) fn all(&self) -> Vec<Place> {
-        let coming = self.coming().map(|(place, _)| place);
-        let known = self.committed.keys().chain(self.staged.keys());
-        let mut all: Vec<Place> = known.chain(coming).cloned().collect();
+    pub(super) fn all(&self) -> Vec<PartitionKey> {
+        let pending = self.in_flight_offsets().map(|(key, _)| key);
+        let known = self.committed.keys().chain(self.transactional.keys());
+        let mut all: Vec<PartitionKey> = known.chain(pending).cloned().collect();
         all.sort();
         all.dedup();
         all
@@ -135,24 +143,24 @@ impl Offsets {
 
     /// The partitions whose latest offset, including one in flight, belongs to a topic in
     /// `deleted`.
-    pub(super) fn of_topics(&self, gone: &BTreeSet<TopicId>) -> Vec<Place> {
+    pub(super) fn of_topics(&self, deleted: &BTreeSet<TopicId>) -> Vec<PartitionKey> {
         let committed = self
             .committed
             .iter()
-            .map(|(place, offset)| (place, Some(offset)));
-        let staged = self.staged.iter();
-        let staged = staged.filter_map(|(place, all)| Some((place, Some(&all.last()?.1))));
-        let coming = self.coming();
-        let coming = coming.map(|(place, offset)| (place, offset.as_ref()));
-        let latest: BTreeMap<&Place, Option<&CommittedOffset>> =
-            committed.chain(staged).chain(coming).collect_btree();
-        let is_gone = |offset: Option<&CommittedOffset>| {
-            offset.is_some_and(|offset| gone.contains(&offset.topic_id))
+            .map(|(key, offset)| (key, Some(offset)));
+        let staged = self.transactional.iter();
+        let staged = staged.filter_map(|(key, all)| Some((key, Some(&all.last()?.1))));
+        let pending = self.in_flight_offsets();
+        let pending = pending.map(|(key, offset)| (key, offset.as_ref()));
+        let latest: BTreeMap<&PartitionKey, Option<&CommittedOffset>> =
+            committed.chain(staged).chain(pending).collect_btree();
+        let is_deleted = |offset: Option<&CommittedOffset>| {
+            offset.is_some_and(|offset| deleted.contains(&offset.topic_id))
         };
         latest
             .into_iter()
-            .filter(|(_, offset)| is_gone(*offset))
-            .map(|(place, _)| place.clone())
+            .filter(|(_, offset)| is_deleted(*offset))
+            .map(|(key, _)| key.clone())
             .collect()
     }
 
@@ -164,7 +172,7 @@ impl Offsets {
         now: Millis,
         retention: Millis,
         base: impl Fn(&Name, &CommittedOffset) -> Option<Millis>,
-    ) -> Vec<Place> {
+    ) -> Vec<PartitionKey> {
         self.committed
             .iter()
             .filter(|((topic, _), offset)| {
@@ -172,51 +180,52 @@ impl Offsets {
                     now >= offset.expire_time.unwrap_or(base.saturating_add(retention))
                 })
             })
-            .map(|(place, _)| place.clone())
-            .filter(|place| !self.is_on_its_way(place))
+            .map(|(key, _)| key.clone())
+            .filter(|key| !self.has_pending_offset(key))
             .collect()
     }
 
-    fn coming(&self) -> impl Iterator<Item = &(Place, Option<CommittedOffset>)> {
-        self.on_their_way.values().flat_map(|(_, change)| change)
+    fn in_flight_offsets(&self) -> impl Iterator<Item = &(PartitionKey, Option<CommittedOffset>)> {
+        self.in_flight.values().flat_map(|(_, change)| change)
     }
 
-    fn is_on_its_way(&self, place: &Place) -> bool {
-        self.staged.contains_key(place) || self.coming().any(|(coming, _)| coming == place)
+    fn has_pending_offset(&self, key: &PartitionKey) -> bool {
+        self.transactional.contains_key(key)
+            || self.in_flight_offsets().any(|(pending, _)| pending == key)
     }
 
     /// Applies the next record of the log.
-    pub(super) fn enter(
+    pub(super) fn apply(
         &mut self,
-        place: Place,
+        key: PartitionKey,
         value: Option<CommittedOffset>,
-        staged_by: Option<Producer>,
+        transaction: Option<Producer>,
     ) {
-        if let (Some(producer), Some(offset)) = (staged_by, &value) {
-            let staged = self.staged.entry(place).or_default();
+        if let (Some(producer), Some(offset)) = (transaction, &value) {
+            let staged = self.transactional.entry(key).or_default();
             staged.push((producer, offset.clone()));
             return;
         }
-        self.staged.remove(&place);
+        self.transactional.remove(&key);
         match value {
-            Some(offset) => self.committed.insert(place, offset),
-            None => self.committed.remove(&place),
+            Some(offset) => self.committed.insert(key, offset),
+            None => self.committed.remove(&key),
         };
     }
 }
 
 /// The topics a group consumes, as far as its broker can tell.
-pub(super) enum InUse {
+pub(super) enum TopicsInUse {
     Nothing,
-    These(BTreeSet<Name>),
+    Topics(BTreeSet<Name>),
     Unknown,
 }
 
-impl InUse {
-    pub fn may_have(&self, topic: &Name) -> bool {
+impl TopicsInUse {
+    pub fn may_contain(&self, topic: &Name) -> bool {
         match self {
             Self::Nothing => false,
-            Self::These(topics) => topics.contains(topic),
+            Self::Topics(topics) => topics.contains(topic),
             Self::Unknown => true,
         }
     }

@@ -1,12 +1,12 @@
 //! Collects the effects of a step.
 
-use crate::event::{Effect, Millis, Producer, Reply, Token};
+use crate::event::{Effect, Millis, Producer, Reply, WriteToken};
 use crate::record::Record;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     effects: Vec<Effect>,
-    last_token: Token,
+    last_token: WriteToken,
     /// How far the system clock is ahead of the monotonic one in this step.
     pub clock_offset: Millis,
 }
@@ -22,7 +22,7 @@ impl Outbox {
     }
 
     /// Tokens increase in the order of the writes.
-    pub fn token(&mut self) -> Token {
+    pub fn token(&mut self) -> WriteToken {
         self.last_token += 1;
         self.last_token
     }
@@ -31,11 +31,11 @@ impl Outbox {
         self.effects.push(Effect::Reply(reply));
     }
 
-    pub fn persist(&mut self, token: Token, records: Vec<Record>, staged_by: Option<Producer>) {
+    pub fn persist(&mut self, token: WriteToken, records: Vec<Record>, producer: Option<Producer>) {
         self.effects.push(Effect::Persist {
             token,
             records,
-            staged_by,
+            producer,
         });
     }
 

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use crate::tests::{World, commit, old_client};
+use crate::tests::{GroupHarness, commit, old_client};
 use crate::*;
 
 /// Each client forgets its member id when the group refuses it.
@@ -41,21 +41,21 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
 
 /// One client's view.
 #[derive(Default)]
-struct Seat {
+struct ClientState {
     id: Name,
     generation: i32,
     leads: bool,
     members: Vec<Name>,
-    join: Option<super::tests::Answer<JoinReply>>,
+    join: Option<super::tests::ReplyReceiver<JoinReply>>,
     /// With the generation it names.
-    sync: Option<(i32, super::tests::Answer<SyncReply>)>,
-    commit: Option<(i64, super::tests::Answer<CommitReply>)>,
-    leave: Option<super::tests::Answer<LeaveReply>>,
+    sync: Option<(i32, super::tests::ReplyReceiver<SyncReply>)>,
+    commit: Option<(i64, super::tests::ReplyReceiver<CommitReply>)>,
+    leave: Option<super::tests::ReplyReceiver<LeaveReply>>,
 }
 
 struct Run {
-    world: World,
-    seats: Vec<Seat>,
+    world: GroupHarness,
+    clients: Vec<ClientState>,
     next_offset: i64,
     acknowledged: Option<i64>,
     highest_generation: i32,
@@ -63,11 +63,11 @@ struct Run {
 
 impl Run {
     fn new() -> Run {
-        let mut world = World::new();
-        world.prompt = false;
+        let mut world = GroupHarness::new();
+        world.writes_immediately = false;
         Run {
             world,
-            seats: (0..CLIENTS).map(|_| Seat::default()).collect(),
+            clients: (0..CLIENTS).map(|_| ClientState::default()).collect(),
             next_offset: 0,
             acknowledged: None,
             highest_generation: 0,
@@ -79,17 +79,17 @@ impl Run {
             Act::Join(client) => self.join(client),
             Act::Sync(client) => self.sync(client),
             Act::Heartbeat(client) => {
-                let Seat { id, generation, .. } = &self.seats[client];
+                let ClientState { id, generation, .. } = &self.clients[client];
                 let (id, generation) = (id.clone(), *generation);
                 let _ = self.world.heartbeat(&id, generation);
             }
             Act::Leave(client) => {
-                let id = self.seats[client].id.clone();
-                self.seats[client].leave = Some(self.world.leave(&id));
+                let id = self.clients[client].id.clone();
+                self.clients[client].leave = Some(self.world.leave(&id));
             }
             Act::Commit(client, simple) => self.commit(client, simple),
-            Act::Pass(span) => self.world.pass(span),
-            Act::Land(success) => self.land(success),
+            Act::Pass(span) => self.world.advance_time(span),
+            Act::Land(success) => self.complete_write(success),
             Act::Expire => self.world.step(Event::Expire),
             Act::Crash => self.crash(),
         }
@@ -99,50 +99,55 @@ impl Run {
 
     fn join(&mut self, client: usize) {
         let is_static = client.is_multiple_of(2);
-        let seat = &mut self.seats[client];
+        let state = &mut self.clients[client];
         // A static client restarts now and then, and then has no id.
-        let restarts = is_static && seat.generation % 3 == 1;
-        let join = Join {
-            member_id: if restarts { "".into() } else { seat.id.clone() },
+        let restarts = is_static && state.generation % 3 == 1;
+        let join = ClassicJoinRequest {
+            member_id: if restarts {
+                "".into()
+            } else {
+                state.id.clone()
+            },
             instance_id: is_static.then(|| format!("static{client}").into()),
-            takes_member_id: client == 1,
-            takes_skip: client == 2,
+            supports_member_id_required: client == 1,
+            supports_skip_assignment: client == 2,
             ..old_client(&format!("c{client}"))
         };
-        self.seats[client].join = Some(self.world.join(join));
+        self.clients[client].join = Some(self.world.join(join));
     }
 
     fn sync(&mut self, client: usize) {
-        let seat = &self.seats[client];
-        let (id, generation) = (seat.id.clone(), seat.generation);
-        let shares: Vec<(Name, String)> = seat
+        let state = &self.clients[client];
+        let (id, generation) = (state.id.clone(), state.generation);
+        let assignments: Vec<(Name, String)> = state
             .members
             .iter()
-            .filter(|_| seat.leads)
+            .filter(|_| state.leads)
             .map(|member| (member.clone(), format!("{generation}")))
             .collect();
-        let shares: Vec<(&str, &str)> = shares
+        let assignments: Vec<(&str, &str)> = assignments
             .iter()
             .map(|(id, share)| (&**id, share.as_str()))
             .collect();
-        self.seats[client].sync = Some((generation, self.world.sync(&id, generation, &shares)));
+        self.clients[client].sync =
+            Some((generation, self.world.sync(&id, generation, &assignments)));
     }
 
     fn commit(&mut self, client: usize, simple: bool) {
         self.next_offset += 1;
         let offset = self.next_offset;
-        let seat = &self.seats[client];
+        let state = &self.clients[client];
         let event = if simple {
             commit("", -1, "t", offset)
         } else {
-            commit(&seat.id, seat.generation, "t", offset)
+            commit(&state.id, state.generation, "t", offset)
         };
-        let answer = self.world.ask(|ticket| Event::Commit(ticket, event));
-        self.seats[client].commit = Some((offset, answer));
+        let response = self.world.submit(|ticket| Event::Commit(ticket, event));
+        self.clients[client].commit = Some((offset, response));
     }
 
-    fn land(&mut self, success: bool) {
-        if self.world.open.is_empty() {
+    fn complete_write(&mut self, success: bool) {
+        if self.world.pending_writes.is_empty() {
             return;
         }
         if success {
@@ -155,64 +160,69 @@ impl Run {
 
     /// Some of the open writes had reached the log.
     fn crash(&mut self) {
-        if !self.world.open.is_empty() && self.next_offset % 2 == 0 {
+        if !self.world.pending_writes.is_empty() && self.next_offset % 2 == 0 {
             self.world.write_next();
         }
         self.world.crash();
     }
 
     fn collect(&mut self) {
-        for seat in &mut self.seats {
-            match seat.join.as_mut().map(|answer| answer.try_recv()) {
+        for state in &mut self.clients {
+            match state.join.as_mut().map(|response| response.try_recv()) {
                 Some(Ok(JoinReply::Joined(joined))) => {
                     assert!(
                         joined.generation <= self.world.group.membership.generation(),
                         "a generation is in force before anybody is told of it"
                     );
-                    seat.leads = joined.leader == joined.member_id;
-                    seat.generation = joined.generation;
-                    seat.id = joined.member_id;
-                    seat.members = joined
+                    state.leads = joined.leader == joined.member_id;
+                    state.generation = joined.generation;
+                    state.id = joined.member_id;
+                    state.members = joined
                         .members
                         .into_iter()
                         .map(|member| member.member_id)
                         .collect();
-                    seat.join = None;
+                    state.join = None;
                 }
                 Some(Ok(JoinReply::MemberIdRequired(id))) => {
-                    seat.id = id;
-                    seat.join = None;
+                    state.id = id;
+                    state.join = None;
                 }
                 Some(Ok(JoinReply::Refused(refusal))) => {
-                    if matches!(refusal, Refusal::UnknownMember | Refusal::FencedInstance) {
-                        seat.id = "".into();
+                    if matches!(
+                        refusal,
+                        GroupError::UnknownMember | GroupError::FencedInstance
+                    ) {
+                        state.id = "".into();
                     }
-                    seat.join = None;
+                    state.join = None;
                 }
                 _ => {}
             }
-            let answer = seat
+            let response = state
                 .sync
                 .as_mut()
                 .map(|(named, sync)| (*named, sync.try_recv()));
-            if let Some((named, Ok(answer))) = answer {
-                if let Ok(synced) = answer
+            if let Some((named, Ok(response))) = response {
+                if let Ok(synced) = response
                     && !synced.assignment.is_empty()
                 {
                     let share = String::from_utf8(synced.assignment.to_vec()).unwrap();
                     assert_eq!(share, named.to_string(), "a share of the generation named");
                 }
-                seat.sync = None;
+                state.sync = None;
             }
-            let commit = seat.commit.take();
-            seat.commit = match commit {
-                Some((offset, mut answer)) => match answer.try_recv() {
+            let commit = state.commit.take();
+            state.commit = match commit {
+                Some((offset, mut response)) => match response.try_recv() {
                     Ok(Ok(_)) => {
                         self.acknowledged = self.acknowledged.max(Some(offset));
                         None
                     }
                     Ok(Err(_)) => None,
-                    Err(tokio::sync::oneshot::error::TryRecvError::Empty) => Some((offset, answer)),
+                    Err(tokio::sync::oneshot::error::TryRecvError::Empty) => {
+                        Some((offset, response))
+                    }
                     Err(tokio::sync::oneshot::error::TryRecvError::Closed) => None,
                 },
                 None => None,
@@ -228,7 +238,7 @@ impl Run {
             "generations only rise, also over crashes, until the group is forgotten"
         );
         self.highest_generation = generation;
-        let remembered = group.remembered();
+        let remembered = group.persisted();
         if group.membership.state_name() == "Stable" {
             let record = remembered.group.as_ref().unwrap();
             let leader = record.leader.as_ref().unwrap();
@@ -246,33 +256,36 @@ impl Run {
             "an acknowledged offset is there: {committed:?} {:?}",
             self.acknowledged
         );
-        if self.world.open.is_empty() && group.membership.state_name() != "PreparingRebalance" {
+        if self.world.pending_writes.is_empty()
+            && group.membership.state_name() != "PreparingRebalance"
+        {
             self.same_after_reload();
         }
     }
 
     fn same_after_reload(&self) {
-        let reloaded = self.world.reloaded().remembered();
-        assert_eq!(reloaded, self.world.group.remembered());
+        let reloaded = self.world.reloaded().persisted();
+        assert_eq!(reloaded, self.world.group.persisted());
     }
 
     /// Checks that every request gets a response once the writes complete and time passes.
-    fn settle(&mut self) {
+    fn drain(&mut self) {
         for _ in 0..200 {
-            while !self.world.open.is_empty() {
-                self.land(true);
+            while !self.world.pending_writes.is_empty() {
+                self.complete_write(true);
             }
-            self.world.pass(10_000);
+            self.world.advance_time(10_000);
         }
         self.collect();
-        for seat in &mut self.seats {
-            assert!(seat.commit.is_none(), "a commit is answered");
+        for state in &mut self.clients {
+            assert!(state.commit.is_none(), "a commit is answered");
             for empty in [
-                seat.join.as_mut().map(super::tests::waits),
-                seat.sync
+                state.join.as_mut().map(super::tests::is_pending),
+                state
+                    .sync
                     .as_mut()
-                    .map(|(_, sync)| super::tests::waits(sync)),
-                seat.leave.as_mut().map(super::tests::waits),
+                    .map(|(_, sync)| super::tests::is_pending(sync)),
+                state.leave.as_mut().map(super::tests::is_pending),
             ] {
                 assert_ne!(empty, Some(true), "no request waits for ever");
             }
@@ -289,6 +302,6 @@ proptest! {
         for act in acts {
             run.act(act);
         }
-        run.settle();
+        run.drain();
     }
 }

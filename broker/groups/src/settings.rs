@@ -1,7 +1,7 @@
 //! What the group coordinator gets from the broker.
 
 use crate::catalog::{Catalog, StaticCatalog};
-use crate::limits::Limits;
+use crate::limits::GroupLimits;
 use logd_coordinator::Millis;
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ const EXPIRY_CHECK_MS_MIN: Millis = 50;
 
 /// The coordinator's sources of configuration, metadata, time and randomness.
 #[derive(Clone)]
-pub struct Settings {
+pub struct GroupCoordinatorSettings {
     /// The limits of the group with this id, asked for at each event.
-    pub limits: Arc<dyn Fn(&str) -> Limits + Send + Sync>,
+    pub limits: Arc<dyn Fn(&str) -> GroupLimits + Send + Sync>,
     /// The current metadata.
     pub catalog: Arc<dyn Fn() -> Catalog + Send + Sync>,
     /// `offsets.retention.check.interval.ms`
@@ -24,7 +24,7 @@ pub struct Settings {
     pub random_id: Arc<dyn Fn() -> String + Send + Sync>,
 }
 
-impl Settings {
+impl GroupCoordinatorSettings {
     /// The time until the next check for expired offsets: at most a tenth of their retention.
     pub(crate) fn expiry_check_delay(&self) -> Millis {
         // No group overrides the retention, so any id will do.
@@ -34,7 +34,7 @@ impl Settings {
     }
 }
 
-impl std::fmt::Debug for Settings {
+impl std::fmt::Debug for GroupCoordinatorSettings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Settings")
             .field("expiry_interval_ms", &self.expiry_interval_ms)
@@ -42,11 +42,11 @@ impl std::fmt::Debug for Settings {
     }
 }
 
-impl Default for Settings {
+impl Default for GroupCoordinatorSettings {
     /// Kafka's defaults, this machine's clock and randomness.
-    fn default() -> Settings {
-        Settings {
-            limits: Arc::new(|_| Limits::default()),
+    fn default() -> GroupCoordinatorSettings {
+        GroupCoordinatorSettings {
+            limits: Arc::new(|_| GroupLimits::default()),
             catalog: Arc::new(|| Arc::new(StaticCatalog::default())),
             expiry_interval_ms: 10 * 60 * 1000,
             clock: steady_clock(),

@@ -10,7 +10,7 @@ use logd_cluster::{
 };
 use logd_proto::Uuid;
 use logd_proto::rpc::mirror::mirror_client::MirrorClient;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ const NAME_BYTES_MAX: usize = 64;
 pub struct MirrorContext {
     pub config: MirrorConfig,
     pub cluster: Arc<Cluster>,
-    pub registry: Arc<Registry>,
+    pub registry: Arc<PartitionRegistry>,
     pub disk: Disk,
     /// This cluster, as a super user sees it.
     pub local: Source,

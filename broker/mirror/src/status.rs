@@ -5,9 +5,7 @@ use crate::link::Link;
 use crate::losses::{TopicLosses, describe_loss};
 use logd_base::metrics::MirrorSample;
 use logd_cluster::{ClusterState, MirrorLink, MirrorLoss, MirrorState, QueryError, Topic};
-use logd_proto::rpc::mirror::{
-    self as api, LinkStatus, PartitionStatus, TopicState, TopicStatus,
-};
+use logd_proto::rpc::mirror::{self as api, LinkStatus, PartitionStatus, TopicState, TopicStatus};
 use logd_replication::partition::{MirrorPhase, Partition};
 use logd_service::now_ms;
 use std::collections::BTreeSet;

@@ -45,7 +45,7 @@ pub async fn run(context: Arc<MirrorContext>) {
         let pause = if links.is_empty() {
             Duration::MAX
         } else {
-            context.registry.pause(CHECK_INTERVAL)
+            context.registry.scan_interval(CHECK_INTERVAL)
         };
         if let Ok(Err(_)) = timeout(pause, views.changed()).await {
             return;

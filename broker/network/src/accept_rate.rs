@@ -31,7 +31,7 @@ impl AcceptRate {
 
     /// Uncounts a connection that its address's quota has refused, so that one address cannot use
     /// up the shared rate.
-    pub fn take_back(&self) {
+    pub fn refund(&self) {
         if self.per_second.load(Ordering::Relaxed) > 0 {
             self.meter.lock().take_back(1.0);
         }
@@ -49,7 +49,7 @@ mod tests {
         rate.set(4);
         let end = (0..40 + 100).fold(begun, |now, _| now + rate.count(now));
         assert_eq!(end - begun, Duration::from_secs(25));
-        rate.take_back();
+        rate.refund();
         assert_eq!(rate.count(end), Duration::ZERO);
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Beyond this, the clients that disconnected longest ago are evicted.
-const REMEMBERED_MAX: usize = 4_096;
+const CLIENTS_MAX: usize = 4_096;
 
 /// Connections with the same identity are counted together.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -25,9 +25,9 @@ pub struct ClientIdentity {
 #[derive(Debug, Clone, Copy)]
 struct ClientEntry {
     connections: u32,
-    last: Instant,
+    last_seen: Instant,
     /// Its key in `RegistryState::disconnected`.
-    left: Option<u64>,
+    disconnect_key: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ pub struct ClientRegistration {
     address: IpAddr,
     listener: Arc<str>,
     encrypted: bool,
-    now: Option<ClientIdentity>,
+    identity: Option<ClientIdentity>,
 }
 
 impl ClientRegistry {
@@ -65,7 +65,7 @@ impl ClientRegistry {
             address: address.to_canonical(),
             listener,
             encrypted,
-            now: None,
+            identity: None,
         }
     }
 
@@ -74,7 +74,7 @@ impl ClientRegistry {
         let state = self.0.lock();
         let all = state.all.iter().map(|(client, entry)| {
             let ago = match entry.connections {
-                0 => entry.last.elapsed(),
+                0 => entry.last_seen.elapsed(),
                 _ => Duration::ZERO,
             };
             (client.clone(), entry.connections, ago)
@@ -87,12 +87,12 @@ impl ClientRegistry {
         let state = &mut *state;
         if let Some(entry) = state.all.get_mut(client) {
             entry.connections += 1;
-            if let Some(left) = entry.left.take() {
+            if let Some(left) = entry.disconnect_key.take() {
                 state.disconnected.remove(&left);
             }
             return;
         }
-        if state.all.len() >= REMEMBERED_MAX {
+        if state.all.len() >= CLIENTS_MAX {
             match state.disconnected.pop_first() {
                 Some((_, oldest)) => drop(state.all.remove(&oldest)),
                 None => return,
@@ -100,8 +100,8 @@ impl ClientRegistry {
         }
         let fresh = ClientEntry {
             connections: 1,
-            last: now,
-            left: None,
+            last_seen: now,
+            disconnect_key: None,
         };
         state.all.insert(client.clone(), fresh);
     }
@@ -113,10 +113,10 @@ impl ClientRegistry {
         let entry = state.all.get_mut(client).filter(|s| s.connections > 0);
         let Some(entry) = entry else { return };
         entry.connections -= 1;
-        entry.last = now;
+        entry.last_seen = now;
         if entry.connections == 0 {
             state.disconnects += 1;
-            entry.left = Some(state.disconnects);
+            entry.disconnect_key = Some(state.disconnects);
             state.disconnected.insert(state.disconnects, client.clone());
         }
     }
@@ -128,7 +128,7 @@ impl ClientRegistration {
         let client_id = shortened(client_id);
         let same =
             |now: &ClientIdentity| now.principal == *principal && *now.client_id == *client_id;
-        if self.now.as_ref().is_some_and(same) {
+        if self.identity.as_ref().is_some_and(same) {
             return;
         }
         self.unregister();
@@ -140,11 +140,11 @@ impl ClientRegistration {
             encrypted: self.encrypted,
         };
         self.clients.connected(&client, Instant::now());
-        self.now = Some(client);
+        self.identity = Some(client);
     }
 
     fn unregister(&mut self) {
-        if let Some(before) = self.now.take() {
+        if let Some(before) = self.identity.take() {
             self.clients.disconnected(&before, Instant::now());
         }
     }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_what_it_last_said_and_is_remembered_when_it_is_gone() {
+    fn a_connection_counts_under_its_latest_identity_which_outlives_it() {
         let (clients, ann) = (ClientRegistry::default(), Principal::user("ann"));
         let mut first = clients.register(HERE, "main".into(), true);
         let mut second = clients.register(HERE, "main".into(), true);
@@ -189,24 +189,24 @@ mod tests {
     }
 
     #[test]
-    fn who_changes_names_all_the_time_pushes_out_only_those_that_left() {
+    fn changing_client_ids_evict_only_disconnected_clients() {
         let (clients, ann) = (ClientRegistry::default(), Principal::user("ann"));
         let mut here = clients.register(HERE, "main".into(), false);
         here.identify(&ann, "here");
         let mut busy = clients.register(HERE, "main".into(), false);
-        for name in 0..REMEMBERED_MAX + 10 {
+        for name in 0..CLIENTS_MAX + 10 {
             busy.identify(&ann, &name.to_string());
         }
         let all = names(&clients);
-        assert_eq!(all.len(), REMEMBERED_MAX);
+        assert_eq!(all.len(), CLIENTS_MAX);
         assert!(all.contains(&("here".into(), 1)));
         assert!(!all.contains(&("0".into(), 0)), "it left first");
         // A client that reconnects no longer counts as disconnected.
-        let last = (REMEMBERED_MAX + 9).to_string();
+        let last = (CLIENTS_MAX + 9).to_string();
         here.identify(&ann, &last);
         drop(busy);
         assert!(names(&clients).contains(&(last, 1)));
         let disconnected = clients.0.lock().disconnected.len();
-        assert_eq!(disconnected, REMEMBERED_MAX - 1);
+        assert_eq!(disconnected, CLIENTS_MAX - 1);
     }
 }

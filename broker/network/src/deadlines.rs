@@ -41,39 +41,39 @@ pub enum TimeoutKind {
 #[derive(Debug, Clone, Copy)]
 pub struct IoState {
     /// Part of a frame has arrived, and the broker is reading the rest.
-    pub arriving: bool,
+    pub is_receiving: bool,
     /// The peer waits for a response, or is throttled.
     pub waiting: bool,
-    pub unread: bool,
+    pub has_unread_responses: bool,
 }
 
 /// The current window over which a frame's rate is measured.
 #[derive(Debug, Clone, Copy)]
-struct Span {
+struct RateWindow {
     since: Instant,
     bytes: u64,
     /// Time in which the broker did not read, since the frame began.
-    excused: Duration,
+    paused: Duration,
 }
 
 #[derive(Debug)]
-pub struct Deadlines {
+pub struct ConnectionDeadlines {
     timeouts: ConnectionTimeouts,
     opened: Instant,
     /// The time of the last request, response or write.
-    progress: Instant,
-    any_request: bool,
+    last_progress: Instant,
+    has_request: bool,
     handshake_required: bool,
-    frame: Option<Span>,
+    frame: Option<RateWindow>,
 }
 
-impl Deadlines {
+impl ConnectionDeadlines {
     pub fn new(timeouts: ConnectionTimeouts, now: Instant) -> Self {
         Self {
             timeouts,
             opened: now,
-            progress: now,
-            any_request: false,
+            last_progress: now,
+            has_request: false,
             handshake_required: true,
             frame: None,
         }
@@ -89,87 +89,92 @@ impl Deadlines {
     }
 
     fn awaits_handshake(&self) -> bool {
-        self.handshake_required && !self.any_request
+        self.handshake_required && !self.has_request
     }
 
     /// Records that a response became ready or was written.
-    pub fn progress(&mut self, now: Instant) {
-        self.progress = now;
+    pub fn on_progress(&mut self, now: Instant) {
+        self.last_progress = now;
     }
 
-    pub fn arrived(&mut self, now: Instant, bytes: usize) {
-        self.progress = now;
-        let span = self.frame.get_or_insert(Span {
+    pub fn on_bytes_received(&mut self, now: Instant, bytes: usize) {
+        self.last_progress = now;
+        let window = self.frame.get_or_insert(RateWindow {
             since: now,
             bytes: 0,
-            excused: Duration::ZERO,
+            paused: Duration::ZERO,
         });
-        span.bytes += bytes as u64;
+        window.bytes += bytes as u64;
     }
 
     /// A request is complete. If more bytes follow it, the next frame begins now.
-    pub fn request(&mut self, now: Instant, more: usize) {
+    pub fn on_request(&mut self, now: Instant, more: usize) {
         self.frame = None;
-        self.any_request = true;
-        self.progress = now;
+        self.has_request = true;
+        self.last_progress = now;
         if more > 0 {
-            self.arrived(now, more);
+            self.on_bytes_received(now, more);
         }
     }
 
     /// Restarts the timers when a client's throttling ends.
     pub fn resume(&mut self, now: Instant) {
-        self.progress = now;
-        if let Some(span) = &mut self.frame {
-            (span.since, span.excused) = (now, Duration::ZERO);
+        self.last_progress = now;
+        if let Some(window) = &mut self.frame {
+            (window.since, window.paused) = (now, Duration::ZERO);
         }
     }
 
     /// Excludes time in which the broker itself did not read.
-    pub fn excuse(&mut self, time: Duration) {
-        if let Some(span) = &mut self.frame {
-            span.since += time;
-            span.excused += time;
+    pub fn exclude_pause(&mut self, time: Duration) {
+        if let Some(window) = &mut self.frame {
+            window.since += time;
+            window.paused += time;
         }
     }
 
     /// When [`ConnectionDeadlines::expired`] must be called next.
-    pub fn next(&self, io_state: IoState) -> Option<Instant> {
-        let p = &self.timeouts;
-        let arriving = self.frame.filter(|_| io_state.arriving);
+    pub fn next_deadline(&self, io_state: IoState) -> Option<Instant> {
+        let timeouts = &self.timeouts;
+        let is_receiving = self.frame.filter(|_| io_state.is_receiving);
         let waits = [
-            arriving.map(|span| span.since + p.stalled),
-            io_state.unread.then_some(self.progress + p.idle),
-            self.awaits_handshake().then_some(self.opened + p.handshake),
-            (!io_state.waiting).then_some(self.progress + p.idle),
+            is_receiving.map(|window| window.since + timeouts.stalled),
+            io_state
+                .has_unread_responses
+                .then_some(self.last_progress + timeouts.idle),
+            self.awaits_handshake()
+                .then_some(self.opened + timeouts.handshake),
+            (!io_state.waiting).then_some(self.last_progress + timeouts.idle),
         ];
         waits.into_iter().flatten().min()
     }
 
     /// The timeout that has expired, if any.
     pub fn expired(&mut self, now: Instant, io_state: IoState) -> Option<TimeoutKind> {
-        let p = self.timeouts;
+        let timeouts = self.timeouts;
         let passed = |since: Instant, wait: Duration| now.saturating_duration_since(since) >= wait;
-        if io_state.unread && passed(self.progress, p.idle) {
+        if io_state.has_unread_responses && passed(self.last_progress, timeouts.idle) {
             return Some(TimeoutKind::Unread);
         }
-        if let Some(span) = self.frame.as_mut().filter(|_| io_state.arriving) {
-            if span.excused >= p.idle {
+        if let Some(window) = self.frame.as_mut().filter(|_| io_state.is_receiving) {
+            if window.paused >= timeouts.idle {
                 return Some(TimeoutKind::Starved);
             }
-            if passed(span.since, p.stalled) {
-                let wanted = p.stalled.as_secs_f64() * p.frame_bytes_per_second as f64;
-                match span.bytes {
+            if passed(window.since, timeouts.stalled) {
+                let bytes_min =
+                    timeouts.stalled.as_secs_f64() * timeouts.frame_bytes_per_second as f64;
+                match window.bytes {
                     0 => return Some(TimeoutKind::Stalled),
-                    bytes if (bytes as f64) < wanted => return Some(TimeoutKind::Slow),
-                    _ => (span.since, span.bytes) = (now, 0),
+                    bytes if (bytes as f64) < bytes_min => return Some(TimeoutKind::Slow),
+                    _ => (window.since, window.bytes) = (now, 0),
                 }
             }
         }
-        if self.awaits_handshake() && passed(self.opened, p.handshake) {
+        if self.awaits_handshake() && passed(self.opened, timeouts.handshake) {
             return Some(TimeoutKind::Handshake);
         }
-        (!io_state.waiting && passed(self.progress, p.idle)).then_some(TimeoutKind::Idle)
+        (!io_state.waiting && passed(self.last_progress, timeouts.idle))
+            .then_some(TimeoutKind::Idle)
     }
 }
 
@@ -184,17 +189,17 @@ mod tests {
         frame_bytes_per_second: 100,
     };
     const ARRIVING: IoState = IoState {
-        arriving: true,
+        is_receiving: true,
         waiting: false,
-        unread: false,
+        has_unread_responses: false,
     };
     const QUIET: IoState = IoState {
-        arriving: false,
+        is_receiving: false,
         ..ARRIVING
     };
 
     struct Peer {
-        deadlines: Deadlines,
+        deadlines: ConnectionDeadlines,
         now: Instant,
     }
 
@@ -202,8 +207,8 @@ mod tests {
         /// A peer that has sent its first request.
         fn new() -> Self {
             let now = Instant::now();
-            let mut deadlines = Deadlines::new(TIMEOUTS, now);
-            deadlines.request(now, 0);
+            let mut deadlines = ConnectionDeadlines::new(TIMEOUTS, now);
+            deadlines.on_request(now, 0);
             Self { deadlines, now }
         }
 
@@ -211,7 +216,7 @@ mod tests {
             self.now += Duration::from_secs(seconds);
             let due = self
                 .deadlines
-                .next(io_state)
+                .next_deadline(io_state)
                 .is_some_and(|at| at <= self.now);
             let expired = self.deadlines.expired(self.now, io_state);
             assert!(
@@ -222,7 +227,7 @@ mod tests {
         }
 
         fn send(&mut self, bytes: usize) {
-            self.deadlines.arrived(self.now, bytes);
+            self.deadlines.on_bytes_received(self.now, bytes);
         }
     }
 
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_comes_fast_and_then_drips_is_cut_too() {
+    fn a_frame_that_starts_fast_and_slows_down_times_out() {
         let mut peer = Peer::new();
         peer.send(1_000_000);
         assert_eq!(peer.after(10, ARRIVING), None);
@@ -260,17 +265,17 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_the_broker_did_not_read_is_not_the_peers() {
+    fn time_in_which_the_broker_did_not_read_is_excluded() {
         let mut peer = Peer::new();
         peer.send(1);
         peer.now += Duration::from_secs(500);
-        peer.deadlines.excuse(Duration::from_secs(500));
+        peer.deadlines.exclude_pause(Duration::from_secs(500));
         assert_eq!(peer.after(9, ARRIVING), None);
         assert_eq!(peer.after(1, ARRIVING), Some(TimeoutKind::Slow));
         let mut peer = Peer::new();
         peer.send(1);
         peer.now += Duration::from_secs(600);
-        peer.deadlines.excuse(Duration::from_secs(600));
+        peer.deadlines.exclude_pause(Duration::from_secs(600));
         assert_eq!(
             peer.deadlines.expired(peer.now, ARRIVING),
             Some(TimeoutKind::Starved)
@@ -280,7 +285,7 @@ mod tests {
     #[test]
     fn the_first_request_is_waited_for_less_than_later_ones() {
         let mut peer = Peer::new();
-        peer.deadlines = Deadlines::new(TIMEOUTS, peer.now);
+        peer.deadlines = ConnectionDeadlines::new(TIMEOUTS, peer.now);
         assert_eq!(peer.after(19, QUIET), None);
         assert_eq!(peer.after(1, QUIET), Some(TimeoutKind::Handshake));
         let mut peer = Peer::new();
@@ -289,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_an_answer_is_not_idle_and_who_does_not_read_is_late() {
+    fn a_waiting_peer_is_not_idle_but_one_that_does_not_read_times_out() {
         let mut peer = Peer::new();
         let waiting = IoState {
             waiting: true,
@@ -297,11 +302,14 @@ mod tests {
         };
         assert_eq!(peer.after(100_000, waiting), None);
         let mut peer = Peer::new();
-        let unread = IoState {
-            unread: true,
+        let has_unread_responses = IoState {
+            has_unread_responses: true,
             ..waiting
         };
-        assert_eq!(peer.after(599, unread), None);
-        assert_eq!(peer.after(1, unread), Some(TimeoutKind::Unread));
+        assert_eq!(peer.after(599, has_unread_responses), None);
+        assert_eq!(
+            peer.after(1, has_unread_responses),
+            Some(TimeoutKind::Unread)
+        );
     }
 }

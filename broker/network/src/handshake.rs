@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 /// The time limit for a TLS handshake.
-const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Detects TLS and performs its handshake, by the current settings of a listener.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub struct Handshaker {
 pub struct ClientStream {
     pub stream: Stream,
     pub facts: ConnectionFacts,
-    pub certified: Option<Principal>,
+    pub certificate_principal: Option<Principal>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -56,10 +56,10 @@ pub enum HandshakeError {
 impl Handshaker {
     /// Whether a client must begin with TLS or a login.
     pub fn is_required(&self) -> bool {
-        let terms = &self.admission.borrow().terms;
-        terms.required
-            || terms.tls == TlsMode::On
-            || terms.client_certificates == ClientCertificates::Required
+        let security = &self.admission.borrow().terms;
+        security.required
+            || security.tls == TlsMode::On
+            || security.client_certificates == ClientCertificates::Required
     }
 
     pub async fn handshake(
@@ -69,14 +69,14 @@ impl Handshaker {
         first_byte_timeout: Duration,
     ) -> Result<ClientStream, HandshakeError> {
         let admission = self.admission.borrow().clone();
-        let terms = &admission.terms;
-        let stream = self.negotiate(socket, terms, first_byte_timeout).await?;
+        let security = &admission.terms;
+        let stream = self.negotiate(socket, security, first_byte_timeout).await?;
         let (encrypted, certificate) = (!matches!(stream, Stream::Plain(_)), stream.certificate());
         let certificate = certificate.map(|der| &der[..]);
         let facts = admission
             .logins
             .connection_facts(peer, encrypted, certificate);
-        let certified = match self.port.decide(terms, &facts) {
+        let certificate_principal = match self.port.decide(security, &facts) {
             Ok(Access::Certified(owner)) => Some(owner),
             Ok(Access::Anonymous | Access::CredentialsRequired) => None,
             Err(Refusal::TlsRequired) => return Err(HandshakeError::Plain),
@@ -85,7 +85,7 @@ impl Handshaker {
         Ok(ClientStream {
             stream,
             facts,
-            certified,
+            certificate_principal,
         })
     }
 
@@ -93,11 +93,11 @@ impl Handshaker {
     async fn negotiate(
         &self,
         socket: TcpStream,
-        terms: &ListenerSecurity,
+        security: &ListenerSecurity,
         first_byte_timeout: Duration,
     ) -> Result<Stream, HandshakeError> {
         let certificates = self.certificates.as_ref();
-        let (Some(certificates), true) = (certificates, terms.tls != TlsMode::Off) else {
+        let (Some(certificates), true) = (certificates, security.tls != TlsMode::Off) else {
             return Ok(Stream::Plain(socket));
         };
         match tokio::time::timeout(first_byte_timeout, speaks_tls(&socket)).await {
@@ -105,21 +105,21 @@ impl Handshaker {
             Ok(Ok(false)) => return Ok(Stream::Plain(socket)),
             _ => return Err(HandshakeError::Silent),
         }
-        let acceptor = certificates.acceptor(terms.client_certificates);
-        let accepted = tokio::time::timeout(HANDSHAKE_DEADLINE, acceptor.accept(socket)).await;
+        let acceptor = certificates.acceptor(security.client_certificates);
+        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await;
         let failed = |why| {
             metrics::tls_handshake_failed();
             why
         };
         let stream = accepted.map_err(|_| failed(HandshakeError::Timeout))?;
-        let stream =
-            stream.map_err(|error| failed(HandshakeError::Handshake(explained(&error))))?;
+        let stream = stream
+            .map_err(|error| failed(HandshakeError::Handshake(describe_tls_error(&error))))?;
         Ok(stream.for_frames())
     }
 }
 
 /// Why a handshake failed, and what to do about the causes that are common.
-fn explained(error: &io::Error) -> String {
+fn describe_tls_error(error: &io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError, Error};
     if let Some(rejection) = logd_crypto::Rejection::of_stream(error) {
         return format!("the client's certificate {rejection}");

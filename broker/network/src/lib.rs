@@ -6,25 +6,27 @@ pub mod http;
 
 mod accept_rate;
 mod clients;
-mod close_log;
 mod deadlines;
+mod frame_reader;
 mod handshake;
-mod inbox;
 mod limits;
 mod listener;
 mod quotas;
-mod unread;
+mod tls_mismatch;
+mod unread_responses;
 
 pub use accept_rate::{AcceptRate, PAUSE_MAX};
 pub use clients::{ClientIdentity, ClientRegistration, ClientRegistry};
-pub use close_log::{record_tls_client, tls_client};
-pub use deadlines::{ConnectionTimeouts, Deadlines, IoState, TimeoutKind};
+pub use deadlines::{ConnectionDeadlines, ConnectionTimeouts, IoState, TimeoutKind};
+pub use frame_reader::FrameReader;
 pub use handshake::{ClientStream, HandshakeError, Handshaker};
-pub use inbox::Inbox;
-pub use limits::{ConnectionLimitError, ConnectionPermit, FREE_BYTES, MemoryPermit, SharedLimits};
+pub use limits::{
+    ConnectionLimitError, ConnectionPermit, MemoryPermit, SharedLimits, UNCOUNTED_FRAME_BYTES,
+};
 pub use listener::{
     BindError, ConnectionLimits, Listener, ListenerSettings, Protocol, SocketServer,
 };
 pub use logd_base::login::{log_closed, log_rejected};
-pub use quotas::{ProtocolQuotas, Throttles};
-pub use unread::ReadProgress;
+pub use quotas::{ProtocolQuotas, QuotaMeters};
+pub use tls_mismatch::{record_tls_client, tls_client};
+pub use unread_responses::ReadProgress;

@@ -3,7 +3,7 @@
 
 use crate::accept_rate::AcceptRate;
 use crate::clients::ClientRegistry;
-use crate::unread::{ReadProgress, Unread};
+use crate::unread_responses::{ReadProgress, UnreadResponses};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ const UNIT_BYTES: usize = 1024;
 
 /// Frames up to this size are not counted: a connection holds at most one such buffer for each of its requests
 /// in flight, and one to read into.
-pub const FREE_BYTES: usize = 16 * 1024;
+pub const UNCOUNTED_FRAME_BYTES: usize = 16 * 1024;
 
 #[derive(Debug)]
 struct Shared {
@@ -26,9 +26,9 @@ struct Shared {
     /// Serializes changes of the budget.
     resizing: tokio::sync::Mutex<()>,
     /// One connection at a time may finish its frame beyond the budget.
-    finisher: Arc<Semaphore>,
+    overdraft: Arc<Semaphore>,
     accept_rate: AcceptRate,
-    unread: Unread,
+    unread: UnreadResponses,
     clients: ClientRegistry,
 }
 
@@ -46,7 +46,7 @@ struct ConnectionCounts {
 pub struct MemoryPermit {
     permit: Option<OwnedSemaphorePermit>,
     bytes: usize,
-    finisher: Option<OwnedSemaphorePermit>,
+    overdraft: Option<OwnedSemaphorePermit>,
 }
 
 impl MemoryPermit {
@@ -105,9 +105,9 @@ impl SharedLimits {
             bytes: Arc::new(Semaphore::new(units)),
             bytes_max: AtomicUsize::new(units * UNIT_BYTES),
             resizing: tokio::sync::Mutex::default(),
-            finisher: Arc::new(Semaphore::new(1)),
+            overdraft: Arc::new(Semaphore::new(1)),
             accept_rate: AcceptRate::default(),
-            unread: Unread::default(),
+            unread: UnreadResponses::default(),
             clients: ClientRegistry::default(),
         }))
     }
@@ -167,19 +167,19 @@ impl SharedLimits {
 
     /// Changes the memory budget for requests. A reduction waits until requests in progress release
     /// their memory, and has priority over new requests.
-    pub async fn set_bytes(&self, bytes: usize) {
+    pub async fn set_request_bytes(&self, bytes: usize) {
         let _one = self.0.resizing.lock().await;
-        let wanted = bytes.div_ceil(UNIT_BYTES).min(Semaphore::MAX_PERMITS);
+        let target = bytes.div_ceil(UNIT_BYTES).min(Semaphore::MAX_PERMITS);
         let mut units = self.bytes_max() / UNIT_BYTES;
-        if wanted > units {
-            self.0.bytes.add_permits(wanted - units);
-            units = wanted;
+        if target > units {
+            self.0.bytes.add_permits(target - units);
+            units = target;
             self.0
                 .bytes_max
                 .store(units * UNIT_BYTES, Ordering::Relaxed);
         }
-        while wanted < units {
-            let fewer = u32::try_from(units - wanted).unwrap_or(u32::MAX);
+        while target < units {
+            let fewer = u32::try_from(units - target).unwrap_or(u32::MAX);
             // The semaphore is never closed.
             let Ok(permits) = self.0.bytes.acquire_many(fewer).await else {
                 break;
@@ -199,7 +199,7 @@ impl SharedLimits {
 
     /// Starts tracking how fast a connection's client reads.
     pub fn track_reads(&self) -> ReadProgress {
-        self.0.unread.watch()
+        self.0.unread.track()
     }
 
     pub fn clients(&self) -> &ClientRegistry {
@@ -219,8 +219,8 @@ impl SharedLimits {
     }
 
     /// Extends `held` to `bytes` if that needs no waiting.
-    pub fn try_hold(&self, held: &mut MemoryPermit, bytes: usize) -> bool {
-        if bytes <= held.bytes || held.finisher.is_some() {
+    pub fn try_reserve(&self, held: &mut MemoryPermit, bytes: usize) -> bool {
+        if bytes <= held.bytes || held.overdraft.is_some() {
             return true;
         }
         let Ok(units) = u32::try_from((bytes - held.bytes).div_ceil(UNIT_BYTES)) else {
@@ -236,21 +236,21 @@ impl SharedLimits {
     /// Waits until `held` can be extended to `bytes`. Partly received frames could hold the whole
     /// budget and deadlock, so one of them may exceed it in order to complete and release its
     /// memory.
-    pub async fn hold(&self, held: &mut MemoryPermit, bytes: usize) {
-        if bytes <= held.bytes || held.finisher.is_some() {
+    pub async fn reserve(&self, held: &mut MemoryPermit, bytes: usize) {
+        if bytes <= held.bytes || held.overdraft.is_some() {
             return;
         }
         let Ok(units) = u32::try_from((bytes - held.bytes).div_ceil(UNIT_BYTES)) else {
             return;
         };
-        let half_here = held.permit.is_some();
+        let is_partly_received = held.permit.is_some();
         tokio::select! {
             biased;
             Ok(more) = self.0.bytes.clone().acquire_many_owned(units) => {
                 held.add(more, bytes);
             }
-            Ok(finisher) = self.0.finisher.clone().acquire_owned(), if half_here => {
-                held.finisher = Some(finisher);
+            Ok(overdraft) = self.0.overdraft.clone().acquire_owned(), if is_partly_received => {
+                held.overdraft = Some(overdraft);
             }
             // Neither semaphore is ever closed.
             else => {}
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_connections_change_for_those_that_come() {
+    fn new_connection_limits_apply_to_new_connections() {
         let limits = SharedLimits::new(1, 1, 1024);
         let _a = limits.admit(HERE).unwrap();
         limits.set_max_connections(2, 2);
@@ -316,38 +316,38 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn more_bytes_are_there_at_once_and_fewer_when_they_are_given_back() {
+    async fn the_budget_grows_at_once_and_shrinks_as_permits_are_released() {
         let limits = SharedLimits::new(1, 1, 4096);
         let mut held = MemoryPermit::default();
-        assert!(limits.try_hold(&mut held, 4096));
-        limits.set_bytes(8192).await;
+        assert!(limits.try_reserve(&mut held, 4096));
+        limits.set_request_bytes(8192).await;
         assert_eq!((limits.bytes_max(), limits.bytes_held()), (8192, 4096));
         let fewer = tokio::spawn({
             let limits = limits.clone();
-            async move { limits.set_bytes(2048).await }
+            async move { limits.set_request_bytes(2048).await }
         });
         tokio::task::yield_now().await;
         assert!(!fewer.is_finished(), "what is held is not taken away");
         drop(held);
         fewer.await.unwrap();
         assert_eq!((limits.bytes_max(), limits.bytes_held()), (2048, 0));
-        assert!(limits.try_hold(&mut MemoryPermit::default(), 2048));
-        assert!(!limits.try_hold(&mut MemoryPermit::default(), 4096));
+        assert!(limits.try_reserve(&mut MemoryPermit::default(), 2048));
+        assert!(!limits.try_reserve(&mut MemoryPermit::default(), 4096));
     }
 
     #[tokio::test]
     async fn bytes_held_are_given_back() {
         let limits = SharedLimits::new(1, 1, 4096);
         let (mut held, mut waiting) = (MemoryPermit::default(), MemoryPermit::default());
-        assert!(limits.try_hold(&mut held, 4096));
+        assert!(limits.try_reserve(&mut held, 4096));
         assert_eq!(limits.bytes_held(), 4096);
-        assert!(!limits.try_hold(&mut waiting, 1), "no room is left");
-        let wait = limits.hold(&mut waiting, 1);
+        assert!(!limits.try_reserve(&mut waiting, 1), "no room is left");
+        let wait = limits.reserve(&mut waiting, 1);
         let waited = tokio::time::timeout(std::time::Duration::from_millis(20), wait).await;
         assert!(waited.is_err(), "no room is left");
         drop(held);
         assert_eq!(limits.bytes_held(), 0);
-        limits.hold(&mut waiting, 1).await;
+        limits.reserve(&mut waiting, 1).await;
         assert_eq!(waiting.bytes, 1);
     }
 }

@@ -84,13 +84,13 @@ impl Listener {
         })
     }
 
-    fn listen(self) -> Result<Listening, BindError> {
+    fn listen(self) -> Result<ListeningSocket, BindError> {
         let listening = self
             .socket
             .listen(BACKLOG)
             .and_then(|()| TcpListener::from_std(self.socket.into()));
         match listening {
-            Ok(socket) => Ok(Listening {
+            Ok(socket) => Ok(ListeningSocket {
                 name: self.name,
                 socket,
             }),
@@ -112,7 +112,7 @@ impl Listener {
     }
 }
 
-struct Listening {
+struct ListeningSocket {
     name: Arc<str>,
     socket: TcpListener,
 }
@@ -203,7 +203,7 @@ pub trait Protocol: Send + Sync + 'static {
 }
 
 async fn accept(
-    listener: Listening,
+    listener: ListeningSocket,
     protocol: Arc<impl Protocol>,
     limits: SharedLimits,
     mut stopping: watch::Receiver<bool>,

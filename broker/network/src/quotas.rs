@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 const METERS_MAX: usize = 100_000;
 
 /// The minimum time between scans for idle meters, which are slow.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub struct Throttles(Mutex<Meters>);
+pub struct QuotaMeters(Mutex<Meters>);
 
 #[derive(Debug, Default)]
 struct Meters {
@@ -26,25 +26,25 @@ struct Meters {
 
 impl Meters {
     /// A client can use a new id for each request. When the table is full, new ids share one meter.
-    fn of(&mut self, whose: (&'static str, Sharers), now: Instant) -> &mut Meter {
-        let own = self.all.hasher().hash_one(&whose);
+    fn get_or_create(&mut self, owner: (&'static str, Sharers), now: Instant) -> &mut Meter {
+        let own = self.all.hasher().hash_one(&owner);
         if self.all.len() < METERS_MAX || self.all.contains_key(&own) {
             return self.all.entry(own).or_default();
         }
-        let is_due = |swept: Instant| now.saturating_duration_since(swept) >= SWEEP_EVERY;
+        let is_due = |swept: Instant| now.saturating_duration_since(swept) >= SWEEP_INTERVAL;
         if self.swept.is_none_or(is_due) {
             self.swept = Some(now);
             self.all.retain(|_, meter| !meter.is_idle(now));
         }
         let key = match self.all.len() < METERS_MAX {
             true => own,
-            false => self.all.hasher().hash_one((whose.0, Sharers::default())),
+            false => self.all.hasher().hash_one((owner.0, Sharers::default())),
         };
         self.all.entry(key).or_default()
     }
 }
 
-impl Throttles {
+impl QuotaMeters {
     /// Counts bytes against one of a client's quotas. Returns how long the client has to wait.
     pub fn charge(
         &self,
@@ -69,7 +69,7 @@ impl Throttles {
         count: impl FnOnce(&mut Meter, Instant) -> Duration,
     ) -> Duration {
         let now = Instant::now();
-        let wait = count(self.0.lock().of((quota, sharers), now), now);
+        let wait = count(self.0.lock().get_or_create((quota, sharers), now), now);
         if !wait.is_zero() {
             metrics::quota_exceeded(quota);
         }
@@ -84,7 +84,7 @@ impl Throttles {
 pub struct ProtocolQuotas {
     client_id: &'static str,
     metadata: View,
-    throttles: Throttles,
+    throttles: QuotaMeters,
 }
 
 impl ProtocolQuotas {
@@ -93,7 +93,7 @@ impl ProtocolQuotas {
         Self {
             client_id,
             metadata,
-            throttles: Throttles::default(),
+            throttles: QuotaMeters::default(),
         }
     }
 
@@ -112,7 +112,7 @@ mod tests {
     use logd_base::access::{Entity, PRODUCED, QuotaChange, Who};
 
     #[test]
-    fn whoever_changes_names_all_the_time_gets_no_more_meters() {
+    fn changing_client_ids_do_not_exceed_the_meter_limit() {
         let each_client = QuotaChange {
             entity: Entity {
                 client: Some(Who::Any),
@@ -127,7 +127,9 @@ mod tests {
             let (_, sharers) = quotas
                 .limit(&Principal::user("ann"), &name.to_string(), PRODUCED)
                 .unwrap();
-            meters.of((PRODUCED, sharers), now).add(1.0, 100.0, now);
+            meters
+                .get_or_create((PRODUCED, sharers), now)
+                .add(1.0, 100.0, now);
             meters.all.len()
         };
         for name in 0..METERS_MAX + 100 {

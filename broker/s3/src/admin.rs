@@ -44,7 +44,7 @@ impl AdminParts {
 
     fn may_send_secret_to(&self, caller: Option<&Caller>) -> bool {
         let is_private =
-            |c: &Caller| c.certified.is_some() || c.peer.ip().to_canonical().is_loopback();
+            |c: &Caller| c.certificate.is_some() || c.peer.ip().to_canonical().is_loopback();
         caller.is_some_and(is_private) || self.settings.snapshot().config.written.node.insecure
     }
 

@@ -14,7 +14,7 @@ use logd_coordinator::{RegistrationError, Runtime};
 use logd_network::authorizer::Authorizer;
 use logd_network::http::MountPoint;
 use logd_network::{BindError, ListenerSettings, SocketServer};
-use logd_replication::partition::{Clock, Registry};
+use logd_replication::partition::{Clock, PartitionRegistry};
 use logd_replication::peers::{Peers, TunnelAcceptor};
 use logd_storage::Disk;
 use std::any::Any;
@@ -118,7 +118,7 @@ pub struct BrokerContext<'a> {
     pub config: &'a Config,
     pub settings: &'a DynamicConfig,
     pub cluster: &'a Arc<Cluster>,
-    pub registry: &'a Arc<Registry>,
+    pub registry: &'a Arc<PartitionRegistry>,
     pub disk: &'a Disk,
     pub peers: &'a Peers,
     pub tunnels: &'a TunnelAcceptor,

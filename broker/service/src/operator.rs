@@ -10,7 +10,7 @@ use logd_cluster::Cluster;
 use logd_network::authorizer::Authorizer;
 use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::admin::{ListRecordTimestampsResponse, LogPosition};
-use logd_replication::peers::{Caller, Certified};
+use logd_replication::peers::{Caller, CallerCertificate};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -86,7 +86,7 @@ impl OperatorAuthorizer {
         let access = self.access()?;
         let allowed = access.decide(caller, needed);
         if needed != OperatorPermission::Describe || allowed.is_err() {
-            let certified = caller.and_then(|c| c.certified.as_ref());
+            let certified = caller.and_then(|c| c.certificate.as_ref());
             info!(
                 target: AUDIT,
                 certificate = certified.map(|c| c.subject.name.as_str()),
@@ -117,7 +117,12 @@ impl OperatorAuthorizer {
 }
 
 impl ClusterAccess {
-    fn permits(&self, caller: &Certified, host: IpAddr, needed: OperatorPermission) -> bool {
+    fn permits(
+        &self,
+        caller: &CallerCertificate,
+        host: IpAddr,
+        needed: OperatorPermission,
+    ) -> bool {
         let now = self.settings.snapshot();
         let Some(principal) = &certificate_principal(&now.config, &caller.subject) else {
             return false;
@@ -132,7 +137,7 @@ impl ClusterAccess {
     }
 
     fn decide(&self, caller: Option<&Caller>, needed: OperatorPermission) -> Result<(), Status> {
-        let Some((caller, who)) = caller.and_then(|c| Some((c, c.certified.as_ref()?))) else {
+        let Some((caller, who)) = caller.and_then(|c| Some((c, c.certificate.as_ref()?))) else {
             return Ok(());
         };
         if who.is_a_broker() || self.permits(who, caller.peer.ip(), needed) {

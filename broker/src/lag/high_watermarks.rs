@@ -4,7 +4,7 @@
 
 use crate::cluster::{BrokerQuery, Cluster, ClusterState};
 use crate::consumer_groups::{HighWatermarkSource, HighWatermarks, Name, Watermarks};
-use crate::partition::Registry;
+use crate::partition::PartitionRegistry;
 use futures_util::future::join_all;
 use logd_proto::Uuid;
 use logd_proto::rpc::admin as api;
@@ -19,13 +19,13 @@ type ByPartitionId = HashMap<(Uuid, i32), Watermarks>;
 
 pub struct HighWatermarkCollector {
     cluster: Arc<Cluster>,
-    registry: Arc<Registry>,
+    registry: Arc<PartitionRegistry>,
     /// The previous round's result: lag must not drop when a partition goes offline.
     last_known: ByPartitionId,
 }
 
 impl HighWatermarkCollector {
-    pub fn new(cluster: Arc<Cluster>, registry: Arc<Registry>) -> Self {
+    pub fn new(cluster: Arc<Cluster>, registry: Arc<PartitionRegistry>) -> Self {
         Self {
             cluster,
             registry,

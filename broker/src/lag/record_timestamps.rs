@@ -4,7 +4,7 @@
 
 use crate::cluster::{BrokerQuery, Cluster};
 use crate::consumer_groups::{Name, RecordTimestamps, TimestampSource};
-use crate::partition::{LogPosition, Registry, record_timestamps};
+use crate::partition::{LogPosition, PartitionRegistry, record_timestamps};
 use futures_util::future::join_all;
 use logd_proto::rpc::admin as api;
 use std::collections::{BTreeMap, HashMap};
@@ -15,13 +15,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct TimestampCollector {
     cluster: Arc<Cluster>,
-    registry: Arc<Registry>,
+    registry: Arc<PartitionRegistry>,
     /// The previous round's result: lag keeps growing while a partition is offline.
     last_known: HashMap<LogPosition, i64>,
 }
 
 impl TimestampCollector {
-    pub fn new(cluster: Arc<Cluster>, registry: Arc<Registry>) -> Self {
+    pub fn new(cluster: Arc<Cluster>, registry: Arc<PartitionRegistry>) -> Self {
         Self {
             cluster,
             registry,

@@ -3,7 +3,7 @@
 use super::coordinators::Coordinators;
 use super::member::Member;
 use crate::cluster::{ClaimQueue, Cluster};
-use crate::consumer_groups::{self, Committed, Coordinator};
+use crate::consumer_groups::{self, GroupCoordinator, GroupOffset};
 use crate::lag::HighWatermarkCollector;
 use crate::lag::TimestampCollector;
 use crate::tasks::TaskSupervisor;
@@ -31,7 +31,7 @@ pub(super) fn spawn_group_tasks(
 ) {
     let coordinators = (groups.clone(), share.clone());
     tasks.spawn("group-counts", &coordinators, |(groups, share)| {
-        groups.keep_counted(move || share_member_counts(share.clone()))
+        groups.run_group_metrics(move || share_member_counts(share.clone()))
     });
     let (cluster, registry, settings) = (
         member.cluster.clone(),
@@ -42,7 +42,7 @@ pub(super) fn spawn_group_tasks(
         let watermarks = HighWatermarkCollector::new(cluster.clone(), registry.clone());
         let timestamps = TimestampCollector::new(cluster.clone(), registry.clone());
         let (cluster, settings) = (cluster.clone(), settings.clone());
-        consumer_groups::keep_lags(
+        consumer_groups::refresh_lag_metrics(
             groups,
             move |limit| Box::pin(share_positions(cluster.clone(), share.clone(), limit)),
             watermarks,
@@ -65,11 +65,11 @@ async fn share_positions(
     cluster: Arc<Cluster>,
     share: Arc<ShareGroups>,
     limit: usize,
-) -> Vec<Committed> {
+) -> Vec<GroupOffset> {
     let positions = share.coordinator().positions(limit).await;
     let view = cluster.view();
     let named = positions.into_iter().filter_map(|position| {
-        Some(Committed {
+        Some(GroupOffset {
             topic: view
                 .topic_by_id(&position.partition.0)?
                 .name
@@ -103,7 +103,7 @@ pub(super) fn spawn_transaction_tasks(
 /// no topic has that id any more, and go when they expire.
 async fn forget_deleted_topics(
     cluster: Arc<Cluster>,
-    groups: Arc<Coordinator>,
+    groups: Arc<GroupCoordinator>,
     share: Arc<ShareGroups>,
 ) {
     let mut view = cluster.watch();

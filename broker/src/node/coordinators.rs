@@ -16,7 +16,7 @@ pub(super) struct Coordinators {
     pub runtime: Arc<Runtime>,
     /// Monotonic: for timeouts, never for a stored time.
     pub clock: Clock,
-    pub groups: Arc<consumer_groups::Coordinator>,
+    pub groups: Arc<consumer_groups::GroupCoordinator>,
     pub transactions: Arc<TransactionCoordinator>,
     pub share: Arc<ShareGroups>,
     pub dead_letters: Arc<DeadLetterWriter>,
@@ -30,7 +30,7 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
         settings: member.settings.clone(),
     });
     let (limits, topics) = (host.clone(), host.clone());
-    let settings = consumer_groups::Settings {
+    let settings = consumer_groups::GroupCoordinatorSettings {
         limits: Arc::new(move |id| {
             group_limits(
                 &limits.settings.snapshot().config.group,
@@ -43,11 +43,13 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
                 settings: topics.settings.snapshot(),
             })
         }),
-        ..consumer_groups::Settings::default()
+        ..consumer_groups::GroupCoordinatorSettings::default()
     };
     let clock = settings.clock.clone();
     let runtime = Arc::new(Runtime::new(host.clone(), Arc::new(now_ms)));
-    let groups = Arc::new(consumer_groups::Coordinator::register(&runtime, settings)?);
+    let groups = Arc::new(consumer_groups::GroupCoordinator::register(
+        &runtime, settings,
+    )?);
     let settings = transaction_settings(member, clock.clone());
     let transactions = TransactionCoordinator::register(&runtime, settings, host, groups.clone())?;
     let broker = Arc::new(logd_share::BrokerContext {
@@ -80,15 +82,15 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
 fn group_limits(
     config: &GroupConfig,
     overrides: Option<&BTreeMap<String, String>>,
-) -> consumer_groups::Limits {
-    consumer_groups::Limits {
+) -> consumer_groups::GroupLimits {
+    consumer_groups::GroupLimits {
         session_timeout_ms_min: config.min_session_timeout_ms,
         session_timeout_ms_max: config.max_session_timeout_ms,
         initial_rebalance_delay_ms: config.initial_rebalance_delay_ms,
         members_max: config.max_size,
         offsets_retention_ms: config.offsets_retention_ms,
         consumer: config.consumer.with_overrides(overrides),
-        ..consumer_groups::Limits::default()
+        ..consumer_groups::GroupLimits::default()
     }
 }
 

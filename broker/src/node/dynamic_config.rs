@@ -98,7 +98,7 @@ impl ConfigUpdater {
                 let wanted = *bytes.borrow_and_update();
                 // A newer change does not wait for this one.
                 tokio::select! {
-                    () = limits.set_bytes(wanted) => {}
+                    () = limits.set_request_bytes(wanted) => {}
                     Ok(()) = bytes.changed() => bytes.mark_changed(),
                 }
             }

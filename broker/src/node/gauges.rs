@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ClusterState, PlacementProblemKind};
 use crate::metrics;
-use crate::partition::{Partition, Registry};
+use crate::partition::{Partition, PartitionRegistry};
 use logd_kafka::api::Services;
 use logd_network::SharedLimits;
 use logd_storage::Disk;
@@ -32,7 +32,11 @@ fn has_remote_leader(cluster: &Cluster, partition: &Partition) -> bool {
 
 /// Counts the offline partitions that have no live replica to report them. Only the live broker
 /// with the lowest id does so: each counts once, and no metadata quorum is needed.
-fn without_live_replica(cluster: &Cluster, view: &ClusterState, registry: &Registry) -> usize {
+fn without_live_replica(
+    cluster: &Cluster,
+    view: &ClusterState,
+    registry: &PartitionRegistry,
+) -> usize {
     let brokers = view.brokers.keys().copied();
     let live: BTreeSet<i32> = brokers
         .filter(|node| cluster.liveness.is_alive(*node))
@@ -132,7 +136,7 @@ pub(super) fn sample(
             space.accepting,
             space.poisoned.is_some(),
         );
-        metrics::set_placed(disk.stats().placed_bytes);
+        metrics::set_placed(disk.stats().bypassed_bytes);
         let activity = disk.activity();
         metrics::set_unwritten_commits(activity.unwritten_groups);
         metrics::set_busy_time(metrics::Worker::Committer, activity.committer_time);

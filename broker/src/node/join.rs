@@ -11,9 +11,9 @@ use crate::cluster::{
 };
 use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, TlsMode};
-use crate::partition::{Clock, Registry};
+use crate::partition::{Clock, PartitionRegistry};
 use crate::peers::{Connector, FailureDetector, PeerServerContext, Peers, TunnelAcceptor};
-use crate::raft::{Exchange, Links, ReceiverLimits, Throttle};
+use crate::raft::{GroupLinks, GroupRouter, ReceiverLimits, Throttle};
 use crate::tasks::TaskSupervisor;
 use logd_network::authorizer::Authorizer;
 use logd_proto::rpc::admin::Search;
@@ -150,7 +150,7 @@ impl JoiningBroker {
         let detector = FailureDetector::default();
         let (heartbeats, checked) = (detector.clone(), stale_disk_check.clone());
         let own = identity.clone();
-        let exchange = Exchange::new(
+        let exchange = GroupRouter::new(
             Arc::new(move |disk| heartbeats.has_heartbeat_from(disk)),
             Arc::new(move || checked.is_done() && !own.is_stale()),
             space_probe(disk, config.storage.reserve_bytes),
@@ -165,12 +165,12 @@ impl JoiningBroker {
         let server = PeerServerContext {
             handler: requests.clone(),
             detector: detector.clone(),
-            exchange: exchange.clone(),
+            router: exchange.clone(),
         };
         let peers = Peers::with(environment.connector.clone(), requests.clone(), detector);
-        let links = Links {
+        let links = GroupLinks {
             transport: Arc::new(peers.clone()),
-            exchange,
+            router: exchange,
             throttle: Throttle::new(config.rpc.learner_bytes_per_second),
         };
         let (publisher, settings) = ConfigPublisher::new(config.clone());
@@ -263,11 +263,11 @@ pub async fn open_partitions(member: &Member, tasks: &mut TaskSupervisor) {
 
 /// Waits for elections, which take milliseconds, so that the first clients find leaders. Groups
 /// with other voters get only a moment, because they may lack a majority.
-async fn wait_until_serving(registry: &Registry) {
+async fn wait_until_serving(registry: &PartitionRegistry) {
     let (all, shared): (Vec<_>, Vec<_>) = registry
         .all()
         .into_iter()
-        .partition(|p| p.raft().is_alone());
+        .partition(|p| p.raft().is_only_voter());
     let led = async {
         for partition in &shared {
             partition.wait_for_leader().await;
@@ -278,7 +278,7 @@ async fn wait_until_serving(registry: &Registry) {
     }
     let serving = async {
         for partition in &all {
-            if let Err(error) = partition.raft().serving(ELECTION_DEADLINE).await {
+            if let Err(error) = partition.raft().wait_until_serving(ELECTION_DEADLINE).await {
                 warn!(topic = partition.topic(), partition = partition.index(), %error, "a partition does not serve yet");
             }
         }

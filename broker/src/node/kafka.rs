@@ -12,10 +12,10 @@ use crate::config::topic::{ConfigEntry, Kind, Layer, Source};
 use crate::consumer_groups::HighWatermarkSource;
 use crate::lag::HighWatermarkCollector;
 use logd_kafka::api::{
-    AbandonedRequests, FetchSessions, HighWatermarkLookup, Identity, Repacking, Services,
+    AbandonedRequests, BatchWorkers, FetchSessions, HighWatermarkLookup, LocalBrokerInfo, Services,
 };
 use logd_kafka::server::KafkaListener;
-use logd_network::{Listener, Throttles};
+use logd_network::{Listener, QuotaMeters};
 use logd_service::{Bound, BoundListener, ServiceError};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -69,9 +69,9 @@ pub(super) fn services(
         })),
         coordinators: coordinators.runtime.clone(),
         fetch_sessions,
-        repacking: Repacking::new(processors),
+        batch_workers: BatchWorkers::new(processors),
         authorizer: member.authorizer.clone(),
-        throttles: Throttles::default(),
+        throttles: QuotaMeters::default(),
         settings: member.settings.clone(),
         identity: identity(&member.config, member.cluster.node_id(), bound),
         abandoned_requests: AbandonedRequests::new(stopping.clone()),
@@ -82,7 +82,7 @@ pub(super) fn services(
 }
 
 /// What this broker says of itself that it was not told: who it is, and where it is bound.
-fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
+fn identity(config: &Config, node_id: i32, bound: &Bound) -> LocalBrokerInfo {
     let listed = |address: fn(&BoundListener) -> String| {
         let all = bound.kafka.iter();
         let each = all.map(|l| format!("{}://{}", l.name, address(l)));
@@ -150,8 +150,8 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
             "The URL of this broker's schema registry; empty if it is disabled.",
         ),
     ];
-    Identity {
-        described: described.into(),
+    LocalBrokerInfo {
+        config_entries: described.into(),
         log_dir: config.node.data_dir.display().to_string(),
     }
 }
@@ -179,7 +179,7 @@ mod tests {
             rpc_host: None,
         };
         let config = Config::try_from(RawConfig::default()).unwrap();
-        let all = identity(&config, 3, &bound).described;
+        let all = identity(&config, 3, &bound).config_entries;
         let of = |name: &str| all.iter().find(|d| d.name == name).unwrap().value();
         assert_eq!(of("broker.id"), "3");
         assert_eq!(of("advertised.listeners"), "outside://broker-1:19092");

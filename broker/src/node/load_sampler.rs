@@ -3,7 +3,7 @@
 use super::member::Member;
 use crate::cluster::{BrokerLoad, LOAD_SAMPLE_INTERVAL, SyncLatencies};
 use crate::metrics;
-use crate::partition::Registry;
+use crate::partition::PartitionRegistry;
 use crate::tasks::TaskSupervisor;
 use logd_storage::Disk;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ struct ReplicaScan {
 }
 
 impl ReplicaScan {
-    fn of(registry: &Registry) -> Self {
+    fn of(registry: &PartitionRegistry) -> Self {
         let replicas = registry.all();
         Self {
             at: Instant::now(),
@@ -93,7 +93,7 @@ impl ReplicaScan {
 
 struct LoadSampler {
     disk: Disk,
-    registry: Arc<Registry>,
+    registry: Arc<PartitionRegistry>,
     syncs: Arc<SyncLatencies>,
     cpu_cores: u32,
     counters: Counters,
@@ -108,7 +108,7 @@ impl LoadSampler {
     }
 
     fn sample(&mut self, rates: Rates) -> BrokerLoad {
-        if self.replicas.at.elapsed() >= self.registry.pause(LOAD_SAMPLE_INTERVAL) {
+        if self.replicas.at.elapsed() >= self.registry.scan_interval(LOAD_SAMPLE_INTERVAL) {
             self.replicas = ReplicaScan::of(&self.registry);
         }
         let space = self.disk.space();

@@ -3,9 +3,9 @@
 use crate::cluster::{Cluster, DataDir, PeerRequestRouter, SyncLatencies};
 use crate::config::live::DynamicConfig;
 use crate::config::start::Config;
-use crate::partition::{Clock, Registry};
+use crate::partition::{Clock, PartitionRegistry};
 use crate::peers::{Peers, TunnelAcceptor};
-use crate::raft::Links;
+use crate::raft::GroupLinks;
 use logd_network::authorizer::Authorizer;
 use logd_storage::Disk;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub struct Member {
     pub config: Config,
     pub cluster: Arc<Cluster>,
-    pub registry: Arc<Registry>,
+    pub registry: Arc<PartitionRegistry>,
     pub disk: Disk,
     pub data_dir: DataDir,
     /// The wall clock.
@@ -25,7 +25,7 @@ pub struct Member {
     pub peers: Peers,
     pub tunnels: TunnelAcceptor,
     pub requests: Arc<PeerRequestRouter>,
-    pub links: Links,
+    pub links: GroupLinks,
     pub settings: DynamicConfig,
     pub authorizer: Arc<Authorizer>,
 }

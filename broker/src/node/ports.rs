@@ -8,7 +8,7 @@ use super::{StartError, kafka, wiring};
 use crate::admin::{AdminListener, Guard, Health, read_token};
 use crate::config::start::{Config, TlsMode};
 use crate::operator::OperatorService;
-use crate::peers::{Connector, RpcListener, Security};
+use crate::peers::{Connector, PeerTls, RpcListener};
 use crate::tasks::TaskSupervisor;
 use crate::tls::{CertificateReloader, Certificates};
 use logd_kafka::server::KafkaListener;
@@ -64,7 +64,7 @@ impl Ports {
         })?;
         // Even with rpc.tls off, because dynamic configuration can turn it on.
         let with_ca = of_broker.filter(|_| config.has_rpc_certificates());
-        let security = with_ca.map(|certificates| Security {
+        let security = with_ca.map(|certificates| PeerTls {
             certificates: certificates.clone(),
             mode: rpc_mode.subscribe(),
             peers: config.rpc.peers.clone().into(),

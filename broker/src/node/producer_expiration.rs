@@ -60,7 +60,7 @@ pub(super) fn start(member: &Member, tasks: &mut TaskSupervisor) {
 async fn check(partition: Arc<Partition>, is_due: bool) {
     let is_near_limit = partition
         .raft()
-        .with_owner(PartitionState::is_near_producer_limit);
+        .with_state(PartitionState::is_near_producer_limit);
     if is_near_limit {
         warn!(
             topic = partition.topic(),
@@ -120,7 +120,7 @@ mod tests {
             let mut batch = BatchBuilder::new().producer(producer, 0, 0);
             batch.push(0, None, None, &[]).unwrap();
             let proposal = Proposal::data(batch.build().unwrap(), 1, 0);
-            partition.raft().propose_seldom(proposal).await.unwrap();
+            partition.raft().propose_and_wait(proposal).await.unwrap();
             now_ms.fetch_add(2 * DAY_MS, Ordering::Relaxed);
             for (is_due, producers) in [(false, 1), (true, 0)] {
                 check(partition.clone(), is_due).await;

@@ -7,7 +7,7 @@ use super::stored_config::initial_rpc_tls;
 use crate::cluster::DataDir;
 use crate::cluster::{Lineage, MembershipFile, Rescue, RescueError};
 use crate::config::start::{Config, TlsMode};
-use crate::peers::{Connector, Security};
+use crate::peers::{Connector, PeerTls};
 use crate::tls::CertificateReloader;
 use futures_util::future::LocalBoxFuture;
 use logd_storage::vfs::RealFs;
@@ -58,7 +58,7 @@ fn connector(config: &Config, mode: TlsMode) -> Result<Connector, RecoverError> 
     if let Some(path) = &config.crl_file {
         reloader.open_revocation_lists(path, &config.node.data_dir)?;
     }
-    Ok(Connector::new(Some(Security {
+    Ok(Connector::new(Some(PeerTls {
         certificates,
         mode: watch::channel(mode).1,
         peers: config.rpc.peers.clone().into(),

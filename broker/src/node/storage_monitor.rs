@@ -2,7 +2,9 @@
 
 use crate::cluster::Cluster;
 use crate::metrics;
-use crate::partition::{BlockageCause, BlockedTask, Registry, StorageTask, list_blocked_tasks};
+use crate::partition::{
+    BlockageCause, BlockedTask, PartitionRegistry, StorageTask, list_blocked_tasks,
+};
 use logd_storage::Disk;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +16,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Logs one line for each task and cause, with one of its partitions as an example.
-pub(super) async fn run(cluster: Arc<Cluster>, registry: Arc<Registry>, disk: Disk) {
+pub(super) async fn run(cluster: Arc<Cluster>, registry: Arc<PartitionRegistry>, disk: Disk) {
     // A healthy broker exports the metric too.
     metrics::set_storage_blocked(StorageTask::Writes.name(), BlockageCause::WalFull.name(), 0);
     let labels = |blocked: &BlockedTask| (blocked.task.name(), blocked.blockage.cause.name());
     let mut warned = BTreeMap::<_, Instant>::new();
     loop {
-        tokio::time::sleep(registry.pause(CHECK_INTERVAL)).await;
+        tokio::time::sleep(registry.scan_interval(CHECK_INTERVAL)).await;
         let mut previous = std::mem::take(&mut warned);
         let blocked = list_blocked_tasks(&registry, &disk, cluster.metadata.compaction_error());
         for alike in blocked.chunk_by(|a, b| labels(a) == labels(b)) {

@@ -4,7 +4,7 @@ use super::dynamic_config::set;
 use super::member::Member;
 use super::{producer_expiration, storage_monitor};
 use crate::config::start::StorageConfig;
-use crate::partition::{CompactionSettings, keep_compacted, keep_retention, keep_scrubbed};
+use crate::partition::{CompactionSettings, run_compaction, run_retention, run_scrubber};
 use crate::raft::random_id;
 use crate::tasks::TaskSupervisor;
 use logd_base::blocking::run_blocking;
@@ -25,20 +25,20 @@ pub fn spawn_storage_tasks(member: &Member, tasks: &mut TaskSupervisor) {
     });
     let state = (registry.clone(), clock.clone());
     tasks.spawn("retention", &state, move |(registry, clock)| {
-        keep_retention(registry, every.clone(), clock)
+        run_retention(registry, every.clone(), clock)
     });
     // Clients choose the keys, so they must not know the seeds.
     let seeds = u128::from_be_bytes(random_id());
     let compaction = follow("compaction-config", member, tasks, move |storage| {
         CompactionSettings {
-            every: storage.compaction_check_interval,
+            interval: storage.compaction_check_interval,
             map_bytes: storage.compaction_map_bytes,
             bytes_per_second: storage.compaction_bytes_per_second,
             hash_seeds: [seeds as u64, (seeds >> 64) as u64],
         }
     });
     tasks.spawn("compaction", &state, move |(registry, clock)| {
-        keep_compacted(registry, compaction.clone(), clock)
+        run_compaction(registry, compaction.clone(), clock)
     });
     let state = (cluster.clone(), registry.clone(), disk.clone());
     tasks.spawn("storage-monitor", &state, |(cluster, registry, disk)| {
@@ -48,7 +48,7 @@ pub fn spawn_storage_tasks(member: &Member, tasks: &mut TaskSupervisor) {
         storage.scrub_bytes_per_second
     });
     tasks.spawn("scrub", registry, move |registry| {
-        keep_scrubbed(registry, scrub_rate.clone())
+        run_scrubber(registry, scrub_rate.clone())
     });
     producer_expiration::start(member, tasks);
     if member.config.storage.write_once {
@@ -75,7 +75,7 @@ fn follow<T: PartialEq + Send + Sync + 'static>(
 
 /// Lets large writes go straight to their segments.
 async fn write_once(disk: Disk) {
-    match run_blocking(move || disk.write_once()).await {
+    match run_blocking(move || disk.enable_wal_bypass()).await {
         Ok(Ok(())) => info!("large writes go straight to their segments while the disk is busy"),
         Ok(Err(error)) => warn!(%error, "the WAL bypass is disabled until the next start"),
         Err(error) => warn!(%error, "the WAL bypass is disabled until the next start"),

@@ -11,7 +11,7 @@ use crate::config::start::{Config, TlsMode};
 use crate::peers::disk_id;
 use crate::raft::{replay_contents, replay_local};
 use logd_storage::Disk;
-use logd_storage::inspect::{Directory, Finding, IfRunning};
+use logd_storage::inspect::{DataDirectory, Finding, IfRunning};
 use logd_storage::vfs::RealFs;
 use std::io;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ fn read_stored_state(config: &Config) -> io::Result<(Arc<ClusterState>, u128)> {
     let damaged = |finding: Finding| {
         io::Error::other(format!("{}: {}", finding.path.display(), finding.what))
     };
-    let directory = Directory::open(
+    let directory = DataDirectory::open(
         Arc::new(RealFs),
         &config.node.data_dir,
         IfRunning::ReadAnyway,

@@ -6,7 +6,7 @@ use crate::cluster::{BrokerSpec, ClaimQueue, SpecOf, Topic};
 use crate::config::address::join_host_port;
 use crate::config::start::Config;
 use crate::partition::PartitionSpec;
-use crate::raft::Timers;
+use crate::raft::ElectionTimers;
 use logd_storage::Disk;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,10 +43,10 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
     let (links, clock) = (member.links.clone(), member.clock.clone());
     let detector = Arc::new(member.peers.detector().clone());
     let mut object_links = links.clone();
-    object_links.exchange = object_links.exchange.yielding_space();
+    object_links.router = object_links.router.yielding_space();
     let settings = member.settings.clone();
     let now = settings.clone();
-    let producer_expiration_ms: crate::partition::Expiration =
+    let producer_expiration_ms: crate::partition::ProducerExpiration =
         Arc::new(move || now.snapshot().config.kafka.producer_id_expiration_ms);
     let (cluster, claims) = (member.cluster.clone(), claims.clone());
     let view = Arc::new(cluster.watch());
@@ -61,7 +61,7 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
         initial_voters: topic.founders(&cluster.view(), index),
         floor: 0,
         generation: topic.generation(index),
-        begins: topic.recoveries.get(&index).map_or(0, |r| r.term),
+        recovery_term: topic.recoveries.get(&index).map_or(0, |r| r.term),
         epochs_after: topic.epochs_after,
         // Objects and schemas are users' data, and get no share of the disk reserve.
         internal: topic.internal
@@ -69,7 +69,7 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
             && !topic.is_schema_registry(),
         bootstraps: topic.founder(&cluster.view(), index) == Some(cluster.disk()),
         leases: detector.clone(),
-        timers: Timers::None,
+        timers: ElectionTimers::None,
         links: match topic.internal && topic.name == crate::partition::OBJECT_DATA_TOPIC {
             true => object_links.clone(),
             false => links.clone(),

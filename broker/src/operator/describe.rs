@@ -84,7 +84,7 @@ impl Ready {
                 true,
             )
         });
-        let failed = self.registry.in_trouble().into_iter();
+        let failed = self.registry.offline_partitions().into_iter();
         let failed = failed.map(|(topic, partition, why)| (topic, partition, why, false));
         let named = failed
             .chain(stalled)

@@ -22,7 +22,7 @@ pub use security::SecurityReporter;
 
 use crate::cluster::{BrokerQuery, Cluster, ClusterState, Duty, Move, Topic, TopicId};
 use crate::config::live::DynamicConfig;
-use crate::partition::Registry;
+use crate::partition::PartitionRegistry;
 use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::admin::{self as api};
 use logd_service::{OperatorApi, OperatorAuthorizer, OperatorPermission};
@@ -62,7 +62,7 @@ impl std::fmt::Debug for Vitals {
 #[derive(Debug)]
 struct Ready {
     cluster: Arc<Cluster>,
-    registry: Arc<Registry>,
+    registry: Arc<PartitionRegistry>,
     disk: Disk,
     vitals: Vitals,
     settings: DynamicConfig,
@@ -84,7 +84,7 @@ impl OperatorService {
     pub fn open(
         &self,
         cluster: Arc<Cluster>,
-        registry: Arc<Registry>,
+        registry: Arc<PartitionRegistry>,
         disk: &Disk,
         vitals: Vitals,
         settings: DynamicConfig,

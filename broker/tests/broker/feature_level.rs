@@ -14,20 +14,20 @@ use logd::cluster::{
 };
 use logd::config::live::ConfigPublisher;
 use logd::config::start::{Config, RawConfig};
-use logd::partition::Registry;
+use logd::partition::PartitionRegistry;
 use logd::peers::{
     FailureDetector, PeerAddress, PeerRequestHandler, PeerServerContext, PeerState, Peers,
     RpcListener, disk_id,
 };
 use logd::raft::{
-    CallError, DiskId, Exchange, Group, GroupSpec, Links, Proposal, Throttle, Timers, Transport,
-    unstamped,
+    CallError, DiskId, ElectionTimers, GroupLinks, GroupRouter, GroupSpec, Proposal, RaftGroup,
+    Throttle, Transport, unstamped,
 };
 use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::broker_client::BrokerClient;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_storage::vfs::RealFs;
-use logd_storage::{Captured, Disk, DiskOptions, LogOptions, OpenError, StateSource};
+use logd_storage::{CapturedState, Disk, DiskOptions, LogOptions, OpenError, StateSource};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ struct Broker {
 struct Nobody;
 
 impl StateSource for Nobody {
-    fn capture(&self) -> Option<Captured> {
+    fn capture(&self) -> Option<CapturedState> {
         None
     }
 }
@@ -174,7 +174,7 @@ async fn come(
         PeerRequestRouter::new(identity.clone(), leaders.clone(), stale_disk_check.clone());
     let detector = FailureDetector::default();
     let heard = detector.clone();
-    let exchange = Exchange::new(
+    let exchange = GroupRouter::new(
         Arc::new(move |disk| heard.has_heartbeat_from(disk)),
         {
             let stale_disk_check = stale_disk_check.clone();
@@ -185,17 +185,17 @@ async fn come(
     let served = PeerServerContext {
         handler: requests.clone(),
         detector: detector.clone(),
-        exchange: exchange.clone(),
+        router: exchange.clone(),
     };
     let rpc = RpcListener::bind(home.rpc).await.expect("its port");
     tokio::spawn(rpc.serve(served, Routes::default(), std::future::pending()));
     let peers = Peers::new(requests.clone(), detector);
-    let links = Links {
+    let links = GroupLinks {
         transport: Arc::new(peers.clone()),
-        exchange,
+        router: exchange,
         throttle: Throttle::new(0),
     };
-    let registry = Arc::new(Registry::default());
+    let registry = Arc::new(PartitionRegistry::default());
     let mut raw = RawConfig::default();
     raw.node.feature_level_max = home.level_max;
     let config = Config::try_from(raw).expect("settings");
@@ -573,7 +573,7 @@ fn a_stored_hold_outlasts_a_restart_of_the_controller() {
 }
 
 /// Connects Raft groups within the process.
-struct InProcess(BTreeMap<DiskId, Exchange>);
+struct InProcess(BTreeMap<DiskId, GroupRouter>);
 
 impl Transport for InProcess {
     fn call(
@@ -637,7 +637,7 @@ fn outdated_cluster(hold: u32) -> [Home; 3] {
 async fn write_metadata(disks: &[Disk], commands: &[Command]) {
     let id = |disk: &Disk| disk_id(disk.identity().id);
     let exchange = || {
-        Exchange::new(
+        GroupRouter::new(
             Arc::new(|_| true),
             Arc::new(|| true),
             Arc::new(Default::default),
@@ -651,22 +651,22 @@ async fn write_metadata(disks: &[Disk], commands: &[Command]) {
         let spec = GroupSpec {
             name: "metadata".into(),
             replica: id(disk),
-            founders: (nth == 0).then(|| disks.iter().map(id).collect()),
+            bootstrap_voters: (nth == 0).then(|| disks.iter().map(id).collect()),
             stamp: Arc::new(unstamped),
-            timers: Timers::Own,
+            timers: ElectionTimers::Own,
             floor: 0,
             generation: 0,
-            begins: 0,
+            recovery_term: 0,
             client_data: false,
-            links: Links {
+            links: GroupLinks {
                 transport: transport.clone(),
-                exchange: transport.0[&id(disk)].clone(),
+                router: transport.0[&id(disk)].clone(),
                 throttle: Throttle::new(0),
             },
             on_role: Arc::new(|_| {}),
         };
         let log = disk.open_log(METADATA_LOG, LogOptions::default());
-        let opened = Group::open(spec, log.expect("a log"), Metadata::new(OUTDATED).0);
+        let opened = RaftGroup::open(spec, log.expect("a log"), Metadata::new(OUTDATED).0);
         groups.push(Box::pin(opened).await.expect("a group"));
     }
     for command in commands {

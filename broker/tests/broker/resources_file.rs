@@ -79,11 +79,11 @@ async fn three_brokers_finish_the_file_after_a_crash_and_never_repeat_it() {
         until("a broker is ready", is_ready);
     }
     let first = admin(brokers[0].kafka);
-    let users = async || first.users().await.expect("users");
+    let users = async || first.list_users().await.expect("users");
     let users = until_seen("the last resource exists", users, |all| !all.is_empty()).await;
     assert_eq!(users[0].mechanisms.len(), 2);
     assert_eq!(replication_factors(&first).await, [3; TOPICS]);
-    let quotas = first.quotas().await.expect("quotas");
+    let quotas = first.describe_quotas().await.expect("quotas");
     assert_eq!(quotas[0].produce, Some(1 << 20));
 
     first.delete_topic("t1").await.expect("deleted");
@@ -104,7 +104,7 @@ async fn no_user_ever_has_only_one_mechanism() {
     let broker = Broker::start_with(&fixture.environment());
     let (admin, begun) = (admin(broker.kafka), Instant::now());
     loop {
-        let users = admin.users().await.expect("users");
+        let users = admin.list_users().await.expect("users");
         assert!(users.iter().all(|u| u.mechanisms.len() == 2), "{users:?}");
         if users.len() == USERS {
             break;

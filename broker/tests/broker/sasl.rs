@@ -72,7 +72,7 @@ async fn three_brokers_create_the_first_users_once_and_a_deleted_one_stays_delet
     members[0].restart();
     let refused = failure(client(&members[0], Login::plain("ann", "hers"))).await;
     assert!(matches!(refused, LoginError::Refused { .. }), "{refused}");
-    let users = admin.admin().users().await.expect("listed");
+    let users = admin.admin().list_users().await.expect("listed");
     assert_eq!(users.len(), 1);
     assert!(!pki.was_said(PASSWORD) && !pki.was_said("hers\""));
 }
@@ -124,7 +124,7 @@ async fn a_cluster_in_use_takes_no_first_users() {
     assert!(pki.was_said("ignoring auth.first_user_file"));
     let enable = async || {
         admin
-            .alter_broker_settings(None, &plain, false)
+            .alter_broker_configs(None, &plain, false)
             .await
             .is_ok()
     };

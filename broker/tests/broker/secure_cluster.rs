@@ -234,7 +234,7 @@ async fn until_whole(client: &Client) {
     let look = async || {
         let topic = client.admin().describe_topic("orders").await.ok()?;
         let partition = topic.partitions.first()?;
-        Some((partition.leader?, partition.in_sync.len()))
+        Some((partition.leader?, partition.isr.len()))
     };
     let whole = |seen: &Option<(i32, usize)>| matches!(seen, Some((_, 3)));
     until_seen("all replicas keep up", look, whole).await;

@@ -491,7 +491,7 @@ async fn a_session_that_outlives_a_reset_follows_it_and_an_offset_beyond_the_end
         };
         client
             .admin()
-            .set_group_offsets(GROUP, &[start])
+            .alter_group_offsets(GROUP, &[start])
             .await
             .unwrap();
     };

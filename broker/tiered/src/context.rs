@@ -13,7 +13,7 @@ use logd_cluster::{
 };
 use logd_proto::rpc::backup::backup_client::BackupClient;
 use logd_proto::rpc::backup::{MetadataStatus, UploadMode};
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::raft::Throttle;
 use logd_storage::{Disk, LogKey};
 use parking_lot::Mutex;
@@ -85,7 +85,7 @@ pub struct TieredContext {
     pub restores: Semaphore,
     pub verifications: Semaphore,
     pub cluster: Arc<Cluster>,
-    pub registry: Arc<Registry>,
+    pub registry: Arc<PartitionRegistry>,
     pub disk: Disk,
     pub settings: DynamicConfig,
     /// Only the supervisor adds and removes them.

@@ -67,7 +67,7 @@ pub async fn run(context: Arc<TieredContext>, local_objects: Option<LocalObjectL
             .set(settings.config.remote.fetch_bytes_per_second);
         context.reader.evict_idle();
         status::publish_gauges(&context).await;
-        sleep(context.registry.pause(CHECK_INTERVAL)).await;
+        sleep(context.registry.scan_interval(CHECK_INTERVAL)).await;
     }
 }
 
@@ -126,7 +126,7 @@ impl Task {
 
     /// Waits for the next round: longer after each failure, and not beyond an operator's request.
     async fn pause(&mut self, has_failed: bool) {
-        let mut pause = self.context.registry.pause(CHECK_INTERVAL);
+        let mut pause = self.context.registry.scan_interval(CHECK_INTERVAL);
         match has_failed {
             true => pause = pause.max(self.backoff.advance()),
             false => self.backoff.reset(),

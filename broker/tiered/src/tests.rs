@@ -382,7 +382,7 @@ pub fn inputs(settings: &[(&str, &str)], metadata: (u32, u64)) -> ArchiveInputs 
 pub async fn append(partition: &Partition) {
     partition
         .raft()
-        .propose_seldom(Proposal::data(batch(0, 5), 1, 5))
+        .propose_and_wait(Proposal::data(batch(0, 5), 1, 5))
         .await
         .unwrap();
 }

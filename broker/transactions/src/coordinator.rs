@@ -108,7 +108,7 @@ impl TransactionCoordinator {
         runtime: &Runtime,
         settings: Settings,
         host: Arc<dyn TransactionHost>,
-        groups: Arc<logd_groups::Coordinator>,
+        groups: Arc<logd_groups::GroupCoordinator>,
     ) -> Result<Arc<Self>, RegistrationError> {
         let markers = Arc::new(MarkerWriter {
             host: host.clone(),

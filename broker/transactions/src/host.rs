@@ -3,12 +3,12 @@
 use futures_util::future::BoxFuture;
 use logd_base::watch;
 use logd_coordinator::{ClusterHost, Host};
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::raft::DiskId;
 
 pub trait TransactionHost: Host {
     /// This broker's replicas, which markers are written to.
-    fn registry(&self) -> &Registry;
+    fn registry(&self) -> &PartitionRegistry;
 
     /// The disks of all brokers, including this one.
     fn brokers(&self) -> Vec<DiskId>;
@@ -24,7 +24,7 @@ pub trait TransactionHost: Host {
 }
 
 impl TransactionHost for ClusterHost {
-    fn registry(&self) -> &Registry {
+    fn registry(&self) -> &PartitionRegistry {
         &self.registry
     }
 

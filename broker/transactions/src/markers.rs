@@ -38,7 +38,7 @@ type ByLeader = BTreeMap<DiskId, Vec<(TopicPartition, rpc::LedPartition)>>;
 
 pub(super) struct MarkerWriter {
     pub host: Arc<dyn TransactionHost>,
-    pub groups: Arc<logd_groups::Coordinator>,
+    pub groups: Arc<logd_groups::GroupCoordinator>,
     pub clock: Clock,
 }
 

@@ -109,7 +109,7 @@ impl TransactionCoordinator {
     pub async fn abort_orphans(self: Arc<Self>) {
         let mut tracked = OpenTxnAges::default();
         loop {
-            sleep(self.host.registry().pause(CHECK_INTERVAL)).await;
+            sleep(self.host.registry().scan_interval(CHECK_INTERVAL)).await;
             let mut led = self.host.registry().all();
             led.retain(|partition| partition.leadership().serving);
             // A promoted mirror may have had no leader until its link was deleted. Other mirrors refuse at once.

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser, builder::
 use logctl_common::confirm;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, count};
+use logctl_common::output::{Printable, Table, count};
 use logd_client_core::{Acl, Operation, ResourceKind};
 use logd_client_tools::principal::without_stray_space;
 use serde::Serialize;
@@ -17,9 +17,9 @@ use crate::object::location;
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Add allow ACLs for a principal
-    Allow(What),
+    Allow(AclOptions),
     /// Add deny ACLs for a principal; a deny overrides any allow
-    Deny(What),
+    Deny(AclOptions),
     /// List ACLs, including the prefixed and wildcard ACLs that cover a given name
     #[command(visible_alias = "ls")]
     List {
@@ -48,7 +48,7 @@ pub enum Action {
 
 /// `orders*` stands for all names that begin so, `*` for all.
 #[derive(Debug, Args)]
-pub struct What {
+pub struct AclOptions {
     /// Principal: `User:ann` (SASL), `User:CN=ann` (mTLS) or `User:*` (all users)
     principal: String,
     /// Accept a principal whose name begins or ends with a space
@@ -212,7 +212,7 @@ fn operation() -> impl TypedValueParser<Value = Operation> {
     })
 }
 
-impl What {
+impl AclOptions {
     /// In Kafka's tools and in rpk, `--operation` also applies to `--group` and `--transactional-id`. A command is refused if
     /// it could grant more, or deny something else, than its author meant.
     fn check_shorthands(&self, allows: bool) -> Result<(), Failure> {
@@ -268,7 +268,7 @@ impl What {
 
     /// `defaults` are the operations of `--bucket` and `--subject` without `--operation`.
     fn acls(&self, defaults: &[Operation]) -> Vec<Acl> {
-        let wanted = [
+        let shorthands = [
             (&self.produce, ResourceKind::Topic, Operation::Write),
             (&self.consume, ResourceKind::Topic, Operation::Read),
             (&self.group, ResourceKind::Group, Operation::Read),
@@ -279,7 +279,7 @@ impl What {
                 Operation::Write,
             ),
         ];
-        let usual = wanted.into_iter().flat_map(|(names, kind, operation)| {
+        let shorthand_acls = shorthands.into_iter().flat_map(|(names, kind, operation)| {
             names
                 .iter()
                 .map(move |name| (operation, kind, name.as_str()))
@@ -320,7 +320,7 @@ impl What {
             let names = self.bucket.iter().chain(&self.subject);
             names.map(|name| (*operation, ResourceKind::Topic, name.as_str()))
         });
-        let all = usual
+        let all = shorthand_acls
             .chain(single)
             .chain(tree)
             .chain(buckets_and_subjects)
@@ -332,7 +332,7 @@ impl What {
 }
 
 impl Filter {
-    fn finds(&self, acl: &Acl, exact: bool) -> bool {
+    fn matches(&self, acl: &Acl, exact: bool) -> bool {
         self.matches_resource(acl, exact)
             && self.principal.as_ref().is_none_or(|p| *p == acl.principal)
             && self.host.as_ref().is_none_or(|host| *host == acl.host)
@@ -384,7 +384,7 @@ impl Filter {
 }
 
 #[derive(Debug, Serialize)]
-struct Rule {
+struct AclRow {
     principal: String,
     permission: &'static str,
     operation: &'static str,
@@ -395,11 +395,11 @@ struct Rule {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct Rules(Vec<Rule>);
+struct AclList(Vec<AclRow>);
 
-impl Rules {
-    fn of(acls: &[Acl]) -> Self {
-        let rules = acls.iter().map(|acl| Rule {
+impl AclList {
+    fn new(acls: &[Acl]) -> Self {
+        let rules = acls.iter().map(|acl| AclRow {
             principal: acl.principal.clone(),
             permission: if acl.allowed { "allow" } else { "deny" },
             operation: acl.operation.name(),
@@ -411,7 +411,7 @@ impl Rules {
     }
 }
 
-impl Shown for Rules {
+impl Printable for AclList {
     fn table(&self) -> String {
         let mut table = Table::new(&[
             "PRINCIPAL",
@@ -436,30 +436,30 @@ impl Shown for Rules {
 }
 
 pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
-    if let Action::Allow(what) | Action::Deny(what) = &action {
-        what.check_shorthands(matches!(action, Action::Allow(_)))?;
-        what.check_operations_apply()?;
-        what.check_principal()?;
+    if let Action::Allow(options) | Action::Deny(options) = &action {
+        options.check_shorthands(matches!(action, Action::Allow(_)))?;
+        options.check_operations_apply()?;
+        options.check_principal()?;
     }
     match action {
-        Action::Allow(what) => {
-            if what.lets_consumer_register() {
+        Action::Allow(options) => {
+            if options.lets_consumer_register() {
                 let failure = Failure::usage(
                     "--subject also grants Write, so this consumer could register schemas",
                 );
                 return Err(failure
                     .hint("use --read-subject to grant only Read, or add --operation read,write"));
             }
-            add(context, what.acls(&[Operation::Read, Operation::Write])).await
+            add(context, options.acls(&[Operation::Read, Operation::Write])).await
         }
-        Action::Deny(what) => {
-            let acls = what.acls(&[Operation::All]);
+        Action::Deny(options) => {
+            let acls = options.acls(&[Operation::All]);
             add(context, acls.into_iter().map(Acl::denied).collect()).await
         }
         Action::List { filter, exact } => {
-            let mut found = context.connect().await?.admin().acls().await?;
-            found.retain(|acl| filter.finds(acl, exact));
-            context.out.show(&Rules::of(&found))?;
+            let mut found = context.connect().await?.admin().describe_acls().await?;
+            found.retain(|acl| filter.matches(acl, exact));
+            context.out.show(&AclList::new(&found))?;
             Ok(Exit::Done)
         }
         Action::Delete {
@@ -481,7 +481,7 @@ async fn add(context: &Context, acls: Vec<Acl>) -> Result<Exit, Failure> {
     }
     let admin = context.connect().await?.admin();
     admin.create_acls(&acls).await?;
-    context.out.show(&Rules::of(&acls))?;
+    context.out.show(&AclList::new(&acls))?;
     Ok(Exit::Done)
 }
 
@@ -491,11 +491,11 @@ async fn delete(
     exact: bool,
     yes: bool,
 ) -> Result<Exit, Failure> {
-    confirm::must_be_able_to_ask(yes, "deleting")?;
-    let mut all = context.connect().await?.admin().acls().await?;
-    all.retain(|acl| filter.finds(acl, false) || filter.finds(acl, true));
+    confirm::require_terminal_or_yes(yes, "deleting")?;
+    let mut all = context.connect().await?.admin().describe_acls().await?;
+    all.retain(|acl| filter.matches(acl, false) || filter.matches(acl, true));
     let (found, covering): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|acl| filter.finds(acl, exact));
+        all.into_iter().partition(|acl| filter.matches(acl, exact));
     let kept = (!covering.is_empty()).then(|| {
         let acls = count(covering.len() as u64, "prefixed or wildcard ACL");
         format!("the name is still covered by {acls}; --covering also deletes those")
@@ -507,8 +507,8 @@ async fn delete(
             None => failure,
         });
     }
-    let shown = Rules::of(&found);
-    if !yes && !confirm::agreed(&shown.table(), confirm::DELETE)? {
+    let shown = AclList::new(&found);
+    if !yes && !confirm::prompt(&shown.table(), confirm::DELETE)? {
         context.out.note("nothing was deleted");
         return Ok(Exit::Failed);
     }
@@ -528,18 +528,18 @@ mod tests {
     use crate::cli::Cli;
     use clap::Parser;
 
-    fn parse(line: &str) -> What {
+    fn parse(line: &str) -> AclOptions {
         let words = ["logctl", "acl", "allow"]
             .into_iter()
             .chain(line.split(' '));
         let command = Cli::try_parse_from(words).unwrap().command;
         let crate::cli::Command::Acl {
-            action: Action::Allow(what),
+            action: Action::Allow(options),
         } = command
         else {
             panic!("another command");
         };
-        what
+        options
     }
 
     fn acls(line: &str) -> Vec<(Operation, ResourceKind, String)> {
@@ -549,11 +549,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_program_does_is_one_option_and_all_else_is_possible() {
+    fn shorthands_and_explicit_operations_both_produce_acls() {
         use ResourceKind::{Cluster, Group, Topic};
-        let usual = acls("User:a --produce x* --consume y --group g");
+        let shorthand_acls = acls("User:a --produce x* --consume y --group g");
         assert_eq!(
-            usual,
+            shorthand_acls,
             [
                 (Operation::Write, Topic, "x*".into()),
                 (Operation::Read, Topic, "y".into()),
@@ -632,21 +632,21 @@ mod tests {
             (allow("tree:/a/bc"), false, false),
             (allow("tree:/a/b/c"), false, false),
         ] {
-            let found = (filter.finds(&acl, false), filter.finds(&acl, true));
+            let found = (filter.matches(&acl, false), filter.matches(&acl, true));
             assert_eq!(found, (applies, exact), "{acl:?}");
         }
     }
 
     #[test]
-    fn a_filter_finds_what_counts_for_a_name() {
+    fn a_filter_matches_the_prefixed_and_wildcard_acls_that_cover_a_name() {
         let filter = |topic: &str| Filter {
             topic: Some(topic.into()),
             ..Filter::default()
         };
         let acl = |kind, name| Acl::allow("User:a", Operation::Read, kind, name);
-        assert!(filter("orders").finds(&acl(ResourceKind::Topic, "or*"), false));
-        assert!(filter("orders").finds(&acl(ResourceKind::Topic, "*"), false));
-        assert!(!filter("orders").finds(&acl(ResourceKind::Topic, "order"), false));
-        assert!(!filter("orders").finds(&acl(ResourceKind::Group, "orders"), false));
+        assert!(filter("orders").matches(&acl(ResourceKind::Topic, "or*"), false));
+        assert!(filter("orders").matches(&acl(ResourceKind::Topic, "*"), false));
+        assert!(!filter("orders").matches(&acl(ResourceKind::Topic, "order"), false));
+        assert!(!filter("orders").matches(&acl(ResourceKind::Group, "orders"), false));
     }
 }

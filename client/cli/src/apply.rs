@@ -10,7 +10,7 @@ use clap::Args;
 use logctl_common::confirm;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Format, Shown, Table};
+use logctl_common::output::{Format, Printable, Table};
 use logctl_common::registry::RegistryOptions;
 use logd_client_tools::resources::{self, Action, Change, LoadError, Mode, PlanError, Problem};
 use logd_client_tools::resources::{Resources, Summary};
@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::json;
 use subjects::{SubjectChange, SubjectPlanner};
 
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 use crate::schema::client::RegistryClient;
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub struct Options {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    rpc: Rpc,
+    rpc: RpcOptions,
     #[command(flatten, next_help_heading = REGISTRY_HEADING)]
     registry: RegistryOptions,
 }
@@ -63,21 +63,21 @@ enum Step<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
+struct ApplyReport {
     /// Whether the listed changes were made.
     applied: bool,
     changes: Vec<Summary>,
 }
 
-impl Report {
-    fn of(steps: &[Step<'_>], applied: bool) -> Report {
+impl ApplyReport {
+    fn new(steps: &[Step<'_>], applied: bool) -> ApplyReport {
         let changes = steps.iter().flat_map(|step| match step {
             Step::Resource(change) => change.summaries(),
             Step::ReplicationFactor(change) => vec![change.summary()],
             Step::Subject(_, summary) => vec![summary.clone()],
         });
         let changes = changes.collect();
-        Report { applied, changes }
+        ApplyReport { applied, changes }
     }
 
     fn has(&self, action: impl Fn(Action) -> bool) -> bool {
@@ -85,7 +85,7 @@ impl Report {
     }
 }
 
-impl Shown for Report {
+impl Printable for ApplyReport {
     fn table(&self) -> String {
         if self.changes.is_empty() {
             return String::new();
@@ -108,7 +108,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     )
     .map_err(|problems| invalid(&options.file, LoadError::Invalid(problems)))?;
     if options.prune && !options.diff {
-        confirm::must_be_able_to_ask(options.yes, "--prune")?;
+        confirm::require_terminal_or_yes(options.yes, "--prune")?;
     }
     let admin = context.connect().await?.admin();
     let mode = if options.prune {
@@ -125,7 +125,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
             return Err(Failure::new(Exit::Failed, message).hint("nothing was changed"));
         }
     };
-    let mut operator = Operator::new(context, options.rpc);
+    let mut operator = OperatorClient::new(context, options.rpc);
     // ACLs are deleted last, as the caller may depend on them.
     let (last, first): (Vec<_>, Vec<_>) = plan
         .changes
@@ -149,7 +149,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         steps.extend(plan_subjects(context, &options.file, planner, schema_files, mode).await?);
     }
     steps.extend(last.into_iter().map(Step::Resource));
-    let preview = Report::of(&steps, false);
+    let preview = ApplyReport::new(&steps, false);
     for warning in &plan.warnings {
         context.out.warn(warning);
     }
@@ -175,15 +175,15 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         });
     }
     if removes_replicas {
-        confirm::must_be_able_to_ask(options.yes, "lowering a replication factor")?;
+        confirm::require_terminal_or_yes(options.yes, "lowering a replication factor")?;
     }
     let remaps_keys = plan.changes.iter().any(Change::remaps_keys);
     if remaps_keys {
-        confirm::must_be_able_to_ask(options.yes, REMAPPING)?;
+        confirm::require_terminal_or_yes(options.yes, REMAPPING)?;
     }
     let must_ask = !options.yes
         && (removes_replicas || remaps_keys || preview.has(|action| action == Action::Delete));
-    if must_ask && !confirm::agreed(&preview.table(), "Apply these changes?")? {
+    if must_ask && !confirm::prompt(&preview.table(), "Apply these changes?")? {
         context.out.note("nothing was changed");
         return Ok(Exit::Failed);
     }
@@ -200,7 +200,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         };
         if let Err(failure) = result {
             // The error matters more than a closed stdout.
-            let completed = Report::of(&steps[..done], true);
+            let completed = ApplyReport::new(&steps[..done], true);
             context.out.show(&completed).ok();
             context
                 .out
@@ -208,7 +208,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
             return Err(failure);
         }
     }
-    context.out.show(&Report::of(&steps, true))?;
+    context.out.show(&ApplyReport::new(&steps, true))?;
     if moves_replicas {
         context
             .out

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Shown, Table, count, or_dash};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Printable, Table, count, or_dash};
 use logctl_common::{args, confirm};
 use logd_client_tools::inspect::times;
 use logd_proto::rpc::s3 as api;
@@ -14,10 +14,10 @@ use serde::Serialize;
 use tonic::Code;
 
 use crate::object::location;
-use crate::operator::{Operator, Refused, Rpc};
+use crate::operator::{OperatorClient, RpcError, RpcOptions};
 
 /// A broker deletes a bucket's objects within one call.
-const DELETE_WITHIN: Duration = Duration::from_secs(600);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -53,11 +53,11 @@ pub enum Action {
     },
     /// Delete empty buckets, or with --force any
     #[command(visible_alias = "rm")]
-    Delete(Delete),
+    Delete(DeleteOptions),
 }
 
 #[derive(Debug, Args)]
-pub struct Delete {
+pub struct DeleteOptions {
     /// Bucket names
     #[arg(required = true, value_name = "BUCKET", value_parser = location::bucket)]
     buckets: Vec<String>,
@@ -138,13 +138,13 @@ fn table(buckets: &[Bucket]) -> String {
             HumanBytes(bucket.upload_bytes).to_string(),
             or_dash(bucket.max_size_bytes.map(HumanBytes)),
             or_dash(bucket.used_percent().map(|percent| format!("{percent}%"))),
-            times::shown_in_seconds(bucket.created_at),
+            times::format_local_seconds(bucket.created_at),
         ]);
     }
     table.render()
 }
 
-impl Shown for Bucket {
+impl Printable for Bucket {
     fn table(&self) -> String {
         table(std::slice::from_ref(self))
     }
@@ -153,7 +153,7 @@ impl Shown for Bucket {
 #[derive(Debug, Serialize)]
 struct BucketList(Vec<Bucket>);
 
-impl Shown for BucketList {
+impl Printable for BucketList {
     fn table(&self) -> String {
         table(&self.0)
     }
@@ -166,7 +166,7 @@ struct DeletedBucket<'a> {
 }
 
 /// Replaces the operator service's general hints with those for buckets.
-fn explain(refused: Refused) -> Failure {
+fn explain(refused: RpcError) -> Failure {
     let hint = match refused.code {
         Some(Code::NotFound) => "`logctl bucket list` shows the buckets",
         Some(Code::AlreadyExists) => "pass --if-not-exists to accept an existing bucket",
@@ -175,8 +175,8 @@ fn explain(refused: Refused) -> Failure {
     Failure::from(refused).hint(hint)
 }
 
-pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let (operator, out) = (&mut Operator::new(context, rpc), context.out);
+pub async fn run(context: &Context, rpc: RpcOptions, action: Action) -> Result<Exit, Failure> {
+    let (operator, out) = (&mut OperatorClient::new(context, rpc), context.out);
     match action {
         Action::Create {
             bucket: name,
@@ -188,7 +188,7 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
                 name: name.clone(),
                 max_bytes,
             };
-            let created = operator.ask_s3(&what, |mut client| async move {
+            let created = operator.call_s3(&what, |mut client| async move {
                 client.create_bucket(request).await
             });
             let (bucket, note) = match created.await {
@@ -201,7 +201,7 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
             out.note(&note);
         }
         Action::List => {
-            let listed = operator.ask_s3("buckets", |mut client| async move {
+            let listed = operator.call_s3("buckets", |mut client| async move {
                 client.list_buckets(api::ListBucketsRequest {}).await
             });
             let buckets = listed.await?.buckets.into_iter().map(Bucket::from);
@@ -213,7 +213,7 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
             max_size: SizeLimit(max_bytes),
         } => {
             let what = format!("bucket {name}");
-            let altered = operator.ask_s3(&what, |mut client| async move {
+            let altered = operator.call_s3(&what, |mut client| async move {
                 let request = api::SetBucketLimitRequest { name, max_bytes };
                 client.set_bucket_limit(request).await
             });
@@ -228,9 +228,9 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
     Ok(Exit::Done)
 }
 
-async fn describe(operator: &mut Operator, name: &str) -> Result<Bucket, Failure> {
+async fn describe(operator: &mut OperatorClient, name: &str) -> Result<Bucket, Failure> {
     let (what, name) = (format!("bucket {name}"), name.to_owned());
-    let described = operator.ask_s3(&what, |mut client| async move {
+    let described = operator.call_s3(&what, |mut client| async move {
         let request = api::DescribeBucketRequest { name };
         client.describe_bucket(request).await
     });
@@ -239,13 +239,13 @@ async fn describe(operator: &mut Operator, name: &str) -> Result<Bucket, Failure
 
 async fn delete_all(
     context: &Context,
-    operator: &mut Operator,
-    options: Delete,
+    operator: &mut OperatorClient,
+    options: DeleteOptions,
 ) -> Result<Exit, Failure> {
     if options.force {
-        confirm::must_be_able_to_ask(options.yes, "deleting objects")?;
+        confirm::require_terminal_or_yes(options.yes, "deleting objects")?;
     }
-    let (mut deleted, mut tally) = (Vec::new(), Tally::default());
+    let (mut deleted, mut tally) = (Vec::new(), ExitSummary::default());
     for name in &options.buckets {
         match delete(context, operator, name, &options).await {
             Ok(deleted_objects) => {
@@ -254,9 +254,9 @@ async fn delete_all(
                     name,
                     deleted_objects,
                 });
-                tally.done();
+                tally.record_success();
             }
-            Err(failure) => tally.failed(context.out.fail(&failure)),
+            Err(failure) => tally.record_failure(context.out.fail(&failure)),
         }
     }
     context.out.show_json(&deleted)?;
@@ -266,9 +266,9 @@ async fn delete_all(
 /// Returns the number of objects that were deleted with the bucket.
 async fn delete(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     name: &str,
-    options: &Delete,
+    options: &DeleteOptions,
 ) -> Result<u64, Failure> {
     let (bucket, what) = (describe(operator, name).await?, format!("bucket {name}"));
     let force = bucket.objects > 0;
@@ -276,14 +276,14 @@ async fn delete(
         return Err(Failure::new(Exit::Failed, bucket.contents())
             .hint("only an empty bucket can be deleted; --force deletes its objects first"));
     }
-    if force && !options.yes && !confirm::agreed(&(bucket.contents() + "\n"), confirm::DELETE)? {
+    if force && !options.yes && !confirm::prompt(&(bucket.contents() + "\n"), confirm::DELETE)? {
         let message = format!("{what}: nothing was deleted");
         return Err(Failure::new(Exit::Failed, message));
     }
     let name = bucket.name;
-    let deleted = operator.ask_s3_within(
+    let deleted = operator.call_s3_with_timeout(
         &what,
-        context.timeout_or(DELETE_WITHIN),
+        context.timeout_or(DELETE_TIMEOUT),
         |mut client| async move {
             let request = api::DeleteBucketRequest { name, force };
             client.delete_bucket(request).await

@@ -6,11 +6,11 @@
 use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
-use logctl_common::context::{Global, Output};
+use logctl_common::context::{GlobalOptions, Output};
 use logctl_common::registry::RegistryOptions;
 use logctl_records::{bench, consume, debug, produce};
 
-use crate::operator::Rpc;
+use crate::operator::RpcOptions;
 use crate::{
     acl, bucket, ca, cluster, dev, group, lock, node, object, partition, quota, security, top,
     topic, tree, txn, user, zookeeper,
@@ -25,7 +25,7 @@ use crate::{apply, backup, completion, helm, mirror, schema, usage};
 #[command(name = "logctl", version)]
 pub struct Cli {
     #[command(flatten)]
-    pub global: Global,
+    pub global: GlobalOptions,
     #[command(subcommand)]
     pub command: Command,
 }
@@ -83,7 +83,7 @@ pub enum Command {
     /// Create, list, limit and delete S3 buckets
     Bucket {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
         #[command(subcommand)]
         action: bucket::Action,
     },
@@ -97,28 +97,28 @@ pub enum Command {
     /// Show cluster health, change dynamic broker configs and rebalance partitions
     Cluster {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
         #[command(subcommand)]
         action: cluster::Action,
     },
     /// Show, update and verify the backup in remote storage; see also `topic restore` and `cluster restore`
     Backup {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
         #[command(subcommand)]
         action: backup::Action,
     },
     /// Copy topics from another cluster with their offsets, to migrate or to keep a standby
     Mirror {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
         #[command(subcommand)]
         action: mirror::Action,
     },
     /// List, drain, resume and decommission brokers
     Node {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
         #[command(subcommand)]
         action: node::Action,
     },
@@ -127,14 +127,14 @@ pub enum Command {
     /// Show partition leaders and ISR, reassign replicas and transfer leadership
     Partition {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
         #[command(subcommand)]
         action: partition::Action,
     },
     /// Troubleshooting: check for common problems and suggest fixes; exits with 6 if any are found
     Doctor {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
     },
     /// Benchmark throughput and latency with logd's own client
     Bench {
@@ -168,7 +168,7 @@ pub enum Command {
     /// Audit TLS, authentication and authorization; list insecure clients and denied requests
     Security {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
         #[command(subcommand)]
         action: security::Action,
     },
@@ -193,7 +193,7 @@ pub enum Command {
 pub fn parse(commit: &str) -> Cli {
     let version = format!("{} (commit {commit})", env!("CARGO_PKG_VERSION"));
     let command = Cli::command().version(&*version.leak());
-    let matches = usage::parsed(without_empty_variables(command), std::env::args_os());
+    let matches = usage::parse_args(without_empty_variables(command), std::env::args_os());
     let parsed = matches.and_then(|matches| from_matches(&matches));
     parsed.unwrap_or_else(|error| error.exit())
 }
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_flag_is_answered_with_the_right_one() {
+    fn a_misspelt_flag_gets_a_suggestion() {
         let line = ["logctl", "topic", "create", "orders", "--partition", "3"];
         let error = Cli::try_parse_from(line).unwrap_err();
         assert_eq!(error.exit_code(), 2);

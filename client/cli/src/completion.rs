@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory, ValueEnum};
 use clap_complete::aot;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::Shown;
+use logctl_common::output::Printable;
 use serde::Serialize;
 
 use crate::cli::Cli;
@@ -21,14 +21,14 @@ enum Shell {
     Fish,
 }
 
-const LOAD: &str = "\
+const INSTALL_HELP: &str = "\
 To enable completion in every new shell, add this line to its startup file:
   ~/.bashrc                   source <(logctl completion bash)
   ~/.zshrc, after compinit    source <(logctl completion zsh)
   ~/.config/fish/config.fish  logctl completion fish | source";
 
 #[derive(Debug, Args)]
-#[command(after_help = LOAD)]
+#[command(after_help = INSTALL_HELP)]
 pub struct Options {
     /// Shell to generate the script for
     shell: Shell,
@@ -39,7 +39,7 @@ struct CompletionScript {
     script: String,
 }
 
-impl Shown for CompletionScript {
+impl Printable for CompletionScript {
     fn table(&self) -> String {
         self.script.clone()
     }

@@ -80,7 +80,7 @@ pub fn combine(mut errors: Vec<ConnectError>, network_hint: &str) -> Failure {
             return Failure::new(Exit::Unreachable, message).hint(network_hint);
         }
     };
-    Failure::Told {
+    Failure::Reported {
         exit: Exit::Unreachable,
         message: format!("access to the admin API was denied: {details}"),
         hint: Some(hint.to_owned()),

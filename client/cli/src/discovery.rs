@@ -8,35 +8,35 @@
 
 use std::time::Duration;
 
-use logctl_common::access::Access;
+use logctl_common::access::ClientSecurity;
 use logctl_common::args;
 use logctl_common::context::Context;
-use logctl_common::endpoints::{broker_configs, from_here};
+use logctl_common::endpoints::{broker_configs, resolve_wildcard};
 use logctl_common::failure::Failure;
 use logd_client_core::{Client as Kafka, RetryPolicy, Tls};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
 use crate::connect_error::{self, ConnectError, ConnectErrorKind};
-use crate::operator::knock;
+use crate::operator::connect_and_verify;
 
 /// The config in which a broker reports the address of its admin API.
-const SETTING: &str = "logd.operators.address";
+const ADDRESS_CONFIG: &str = "logd.operators.address";
 
 /// The bootstrap brokers and credentials that are used to discover the admin API.
 #[derive(Debug)]
-pub struct Discovery {
+pub struct AdminApiDiscovery {
     brokers: Vec<String>,
-    access: Access,
+    access: ClientSecurity,
     /// The TLS configuration for the admin API.
     tls: Option<Tls>,
     /// The Kafka client, once connected. It also knows the brokers that the user did not name.
     kafka: Option<Kafka>,
 }
 
-impl Discovery {
-    pub fn new(context: &Context, tls: Option<Tls>) -> Discovery {
-        Discovery {
+impl AdminApiDiscovery {
+    pub fn new(context: &Context, tls: Option<Tls>) -> AdminApiDiscovery {
+        AdminApiDiscovery {
             brokers: context.brokers.clone(),
             access: context.access.clone(),
             tls,
@@ -50,7 +50,11 @@ impl Discovery {
     /// If none is reachable within `limit`.
     pub async fn find(&mut self, limit: Duration) -> Result<(String, Channel), Failure> {
         let found = tokio::time::timeout(limit, self.search(limit)).await;
-        found.unwrap_or_else(|_| Err(nobody(vec![format!("no answer within {limit:?}").into()])))
+        found.unwrap_or_else(|_| {
+            Err(discovery_failure(vec![
+                format!("no answer within {limit:?}").into(),
+            ]))
+        })
     }
 
     async fn search(&mut self, limit: Duration) -> Result<(String, Channel), Failure> {
@@ -59,52 +63,57 @@ impl Discovery {
             None => match self.connect(limit).await {
                 Ok(kafka) => kafka,
                 // A broker that waits for its cluster has not opened its port for clients yet.
-                Err(_) if self.brokers == [args::BROKER] => {
-                    return knock(args::OPERATORS.to_owned(), None, limit, self.tls.clone())
-                        .await
-                        .map_err(|why| nobody(vec![why]));
+                Err(_) if self.brokers == [args::DEFAULT_BROKER] => {
+                    return connect_and_verify(
+                        args::DEFAULT_RPC_ADDRESS.to_owned(),
+                        None,
+                        limit,
+                        self.tls.clone(),
+                    )
+                    .await
+                    .map_err(|why| discovery_failure(vec![why]));
                 }
                 Err(failure) => return Err(failure),
             },
         };
         let cluster = kafka.admin().describe_cluster().await?;
-        let mut asking = JoinSet::new();
+        let mut attempts = JoinSet::new();
         for broker in cluster.brokers {
             let (kafka, id) = (kafka.clone(), cluster.id.clone());
             let tls = self.tls.clone();
-            asking.spawn(async move {
+            attempts.spawn(async move {
                 let lacks_certificate = tls.as_ref().is_some_and(|tls| !tls.has_certificate());
-                let told = address_of(&kafka, broker.id)
+                let reported = address_of(&kafka, broker.id)
                     .await
                     .map_err(ConnectError::from);
-                let told = told.map_err(|error| match error.kind {
+                let reported = reported.map_err(|error| match error.kind {
                     // No ACL would help: the next step needs a certificate.
                     ConnectErrorKind::NotAuthorized if lacks_certificate => {
                         ConnectError::certificate_required()
                     }
                     _ => error,
                 })?;
-                let address = told.ok_or_else(|| {
+                let address = reported.ok_or_else(|| {
                     let id = broker.id;
                     ConnectError::from(format!(
                         "broker {id} advertises no admin API address, so it may not be logd"
                     ))
                 })?;
-                knock(from_here(&address, &broker.addr), id, limit, tls).await
+                connect_and_verify(resolve_wildcard(&address, &broker.addr), id, limit, tls).await
             });
         }
-        let mut silent = Vec::new();
-        while let Some(asked) = asking.join_next().await {
-            match asked {
+        let mut errors = Vec::new();
+        while let Some(attempt) = attempts.join_next().await {
+            match attempt {
                 Ok(Ok(connected)) => {
                     self.kafka = Some(kafka);
                     return Ok(connected);
                 }
-                Ok(Err(why)) => silent.push(why),
-                Err(error) => silent.push(error.to_string().into()),
+                Ok(Err(why)) => errors.push(why),
+                Err(error) => errors.push(error.to_string().into()),
             }
         }
-        Err(nobody(silent))
+        Err(discovery_failure(errors))
     }
 
     /// Connects without retries, because another broker may respond immediately.
@@ -118,7 +127,7 @@ impl Discovery {
 
 /// False for Apache Kafka, where a search would only guess an address.
 pub async fn has_admin_api(kafka: &Kafka, limit: Duration) -> bool {
-    let addresses = tokio::time::timeout(limit, broker_configs(kafka, SETTING)).await;
+    let addresses = tokio::time::timeout(limit, broker_configs(kafka, ADDRESS_CONFIG)).await;
     matches!(addresses, Ok(Ok(found)) if !found.is_empty())
 }
 
@@ -128,11 +137,14 @@ async fn address_of(
     broker: i32,
 ) -> Result<Option<String>, logd_client_core::error::AdminError> {
     // Requested alone, this config needs only Describe on the cluster.
-    let told = kafka.admin().broker_setting(broker, SETTING).await?;
-    Ok(told.and_then(|setting| setting.value))
+    let reported = kafka
+        .admin()
+        .describe_broker_config(broker, ADDRESS_CONFIG)
+        .await?;
+    Ok(reported.and_then(|setting| setting.value))
 }
 
-fn nobody(errors: Vec<ConnectError>) -> Failure {
+fn discovery_failure(errors: Vec<ConnectError>) -> Failure {
     let hint = "logctl uses the address that each broker advertises (rpc.advertise); pass --rpc or set LOGCTL_RPC if this \
                 machine needs another one, or run `logctl doctor`";
     connect_error::combine(errors, hint)

@@ -9,7 +9,7 @@ use logctl_common::context::Context;
 use serde::Serialize;
 
 use crate::load;
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 /// A health check must not wait long for an optional detail.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +53,11 @@ impl DiskAlarms {
     }
 }
 
-pub async fn fetch(context: &Context, operator: &mut Operator, brokers: &[i32]) -> DiskAlarms {
+pub async fn fetch(
+    context: &Context,
+    operator: &mut OperatorClient,
+    brokers: &[i32],
+) -> DiskAlarms {
     if brokers.is_empty() {
         return DiskAlarms::default();
     }
@@ -64,7 +68,7 @@ pub async fn fetch(context: &Context, operator: &mut Operator, brokers: &[i32]) 
     let reserve = |node| async move {
         let request = admin
             .as_ref()?
-            .broker_setting(node, "logd.storage.reserve_bytes");
+            .describe_broker_config(node, "logd.storage.reserve_bytes");
         let response = tokio::time::timeout(RESERVE_TIMEOUT, request).await.ok()?;
         response.ok()??.value?.parse::<u64>().ok()
     };

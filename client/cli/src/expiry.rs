@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_above_nothing_while_a_certificate_is_valid() {
+    fn days_are_positive_while_a_certificate_is_valid() {
         let hour = 60 * 60;
         assert_eq!([1, hour, 24 * hour, 25 * hour].map(days), [1, 1, 1, 2]);
         assert_eq!([-1, -hour, -25 * hour].map(days), [-1, -1, -2]);

@@ -1,11 +1,11 @@
 //! The state of two-replica failover, as `topic describe` and `cluster health` show it.
 
 use logctl_common::args::PartitionName;
-use logctl_common::output::{Out, escaped};
+use logctl_common::output::{OutputWriter, escaped};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 /// A replica that leads alone, or that may not take over its offline partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -49,7 +49,7 @@ impl FailoverList {
     }
 
     /// Returns the replicas, after warning about each broker that did not report its own.
-    pub fn warn_if_partial(self, out: Out) -> Vec<FailoverReplica> {
+    pub fn warn_if_partial(self, out: OutputWriter) -> Vec<FailoverReplica> {
         if self.is_unknown {
             out.warn("the failover state is unknown, because the broker did not respond");
         }
@@ -63,9 +63,9 @@ impl FailoverList {
 }
 
 /// The replicas of one topic, or of all.
-pub async fn list(operator: &mut Operator, topic: Option<&str>) -> FailoverList {
+pub async fn list(operator: &mut OperatorClient, topic: Option<&str>) -> FailoverList {
     let topic = topic.unwrap_or_default().to_owned();
-    let response = operator.ask("failovers", |mut client| async move {
+    let response = operator.call_admin("failovers", |mut client| async move {
         let local = false;
         let request = api::ListFailoversRequest { topic, local };
         client.list_failovers(request).await

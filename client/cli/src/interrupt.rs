@@ -26,10 +26,10 @@ impl Interruptible {
     pub async fn run<T>(
         &mut self,
         what: &str,
-        look: &str,
+        check_command: &str,
         change: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        unless(self.signals.next(), what, look, change).await
+        run_unless_interrupted(self.signals.next(), what, check_command, change).await
     }
 }
 
@@ -37,22 +37,22 @@ impl Interruptible {
 ///
 /// # Errors
 /// As [`Interruptible::run`].
-pub async fn unless<T>(
+pub async fn run_unless_interrupted<T>(
     interrupted: impl Future<Output = Exit>,
     what: &str,
-    look: &str,
+    check_command: &str,
     change: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     tokio::select! {
         done = change => done,
         exit = interrupted => {
             let message = format!("{what}: interrupted; the change may still have been applied");
-            Err(Failure::new(exit, message).hint(format!("`{look}` shows it")))
+            Err(Failure::new(exit, message).hint(format!("`{check_command}` shows it")))
         }
     }
 }
 
 /// Whether a failure is an interruption, which must end the whole command.
-pub fn ends_all(failure: &Failure) -> bool {
+pub fn is_interruption(failure: &Failure) -> bool {
     matches!(failure.exit(), Exit::Interrupted | Exit::Terminated)
 }

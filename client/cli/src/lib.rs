@@ -10,8 +10,8 @@
 
 mod cli;
 
+mod catch_up;
 mod completion;
-mod copies;
 mod expiry;
 mod failover;
 mod interrupt;
@@ -82,7 +82,7 @@ fn start(context: &mut Context, command: Command) -> Result<Exit, Failure> {
         let failure = Failure::usage("-o csv is for records: `logctl consume` and `logctl tail`");
         return Err(failure.hint("every command supports -o json"));
     }
-    if asks_a_cluster(&command) {
+    if contacts_cluster(&command) {
         context.prepare()?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -93,10 +93,10 @@ fn start(context: &mut Context, command: Command) -> Result<Exit, Failure> {
 }
 
 /// Commands that do not contact a cluster need neither certificates nor a password.
-fn asks_a_cluster(command: &Command) -> bool {
+fn contacts_cluster(command: &Command) -> bool {
     match command {
-        Command::Ca { action } => action.asks_a_cluster(),
-        Command::HelmHook(options) => options.asks_a_cluster(),
+        Command::Ca { action } => action.contacts_cluster(),
+        Command::HelmHook(options) => options.contacts_cluster(),
         Command::Completion(_) | Command::Debug { .. } | Command::Dev { .. } => false,
         _ => true,
     }

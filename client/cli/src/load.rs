@@ -6,15 +6,15 @@ use logctl_common::output::or_dash;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 /// The headers of [`Load::cells`].
 pub const HEADERS: [&str; 8] = [
     ">DATA", ">DISK", ">IN/S", ">OUT/S", ">CPU", ">FSYNC", ">AGE", "ALARMS",
 ];
 
-pub async fn fetch(operator: &mut Operator) -> Result<api::DescribeLoadResponse, Failure> {
-    let response = operator.ask("load", |mut client| async move {
+pub async fn fetch(operator: &mut OperatorClient) -> Result<api::DescribeLoadResponse, Failure> {
+    let response = operator.call_admin("load", |mut client| async move {
         client.describe_load(api::DescribeLoadRequest {}).await
     });
     Ok(response.await?)

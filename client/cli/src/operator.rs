@@ -34,14 +34,14 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 
 use crate::connect_error::{self, ConnectError, ConnectErrorKind};
-use crate::discovery::Discovery;
+use crate::discovery::AdminApiDiscovery;
 
 /// Enough for the list of all partitions of a large cluster.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The request timeout while polling, so that a broker that does not respond is soon replaced by
 /// another.
-const WATCHED_WITHIN: Duration = Duration::from_secs(10);
+const POLL_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for a status that is only a part of another command's output. Longer than a broker
 /// waits for its peers.
@@ -50,7 +50,7 @@ pub const STATUS_UNKNOWN: &str = "the status is unknown, because a broker did no
 
 /// Whom to ask.
 #[derive(Clone, Debug, Default, Args)]
-pub struct Rpc {
+pub struct RpcOptions {
     /// Inter-broker addresses, where the admin API is served. Normally discovered through the bootstrap servers; if
     /// the default one does not respond, logctl tries 127.0.0.1:9645
     #[arg(
@@ -70,15 +70,15 @@ pub struct Rpc {
 pub type Client = AdminClient<Channel>;
 
 fn admin_client(channel: Channel) -> Client {
-    AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 /// A client of the admin API. It connects on first use.
 #[derive(Debug)]
-pub struct Operator {
+pub struct OperatorClient {
     addresses: Vec<String>,
     /// Discovers a broker if `addresses` is empty.
-    discovery: Option<Discovery>,
+    discovery: Option<AdminApiDiscovery>,
     timeout: Duration,
     tls: Option<Tls>,
     connected: Option<(String, Channel)>,
@@ -86,38 +86,38 @@ pub struct Operator {
 
 /// A failed call to the admin API.
 #[derive(Debug)]
-pub struct Refused {
+pub struct RpcError {
     /// The gRPC status code. `None` if no broker responded.
     pub code: Option<Code>,
     failure: Failure,
 }
 
-impl From<Refused> for Failure {
-    fn from(refused: Refused) -> Failure {
+impl From<RpcError> for Failure {
+    fn from(refused: RpcError) -> Failure {
         refused.failure
     }
 }
 
 /// Lets [`crate::watch::poll_until_done`] continue past a broker that is starting or stopping.
-pub fn retry_unavailable(refused: Refused) -> Failure {
+pub fn retry_unavailable(refused: RpcError) -> Failure {
     match (refused.code, refused.into()) {
-        (Some(Code::Unavailable), Failure::Told { message, .. }) => {
+        (Some(Code::Unavailable), Failure::Reported { message, .. }) => {
             Failure::new(Exit::Unreachable, message)
         }
         (_, failure) => failure,
     }
 }
 
-impl Operator {
-    pub fn new(context: &Context, rpc: Rpc) -> Operator {
+impl OperatorClient {
+    pub fn new(context: &Context, rpc: RpcOptions) -> OperatorClient {
         let tls = context.access.tls.clone().filter(|_| !rpc.rpc_plain);
         let addresses = match rpc.rpc.is_empty() {
             true => context.rpc.clone(),
             false => rpc.rpc,
         };
-        Operator {
+        OperatorClient {
             addresses,
-            discovery: Some(Discovery::new(context, tls.clone())),
+            discovery: Some(AdminApiDiscovery::new(context, tls.clone())),
             timeout: context.timeout(),
             tls,
             connected: None,
@@ -125,8 +125,12 @@ impl Operator {
     }
 
     /// Creates a client for these addresses, without discovery.
-    pub fn at(addresses: Vec<String>, timeout: Duration, tls: Option<Tls>) -> Operator {
-        Operator {
+    pub fn with_addresses(
+        addresses: Vec<String>,
+        timeout: Duration,
+        tls: Option<Tls>,
+    ) -> OperatorClient {
+        OperatorClient {
             addresses,
             discovery: None,
             timeout,
@@ -137,12 +141,12 @@ impl Operator {
 
     /// Shortens the request timeout for a polling loop, so that one request cannot use up the
     /// loop's time limit.
-    pub fn watching(&mut self) {
-        self.timeout = self.timeout.min(WATCHED_WITHIN);
+    pub fn use_poll_timeout(&mut self) {
+        self.timeout = self.timeout.min(POLL_REQUEST_TIMEOUT);
     }
 
     /// Adds these brokers' addresses, for use when those that the user named are gone.
-    pub fn learn(&mut self, brokers: &[api::Broker]) {
+    pub fn add_addresses(&mut self, brokers: &[api::Broker]) {
         for broker in brokers {
             if !self.addresses.contains(&broker.rpc_address) {
                 self.addresses.push(broker.rpc_address.clone());
@@ -151,11 +155,11 @@ impl Operator {
     }
 
     /// Makes one call, without retries. `what` is the subject of the error message.
-    pub async fn ask<T, F>(
+    pub async fn call_admin<T, F>(
         &mut self,
         what: &str,
         call: impl FnOnce(Client) -> F,
-    ) -> Result<T, Refused>
+    ) -> Result<T, RpcError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -165,63 +169,63 @@ impl Operator {
 
     /// Like [`call_admin`](OperatorClient::call_admin), for the service that manages buckets and
     /// access keys.
-    pub async fn ask_s3<T, F>(
+    pub async fn call_s3<T, F>(
         &mut self,
         what: &str,
         call: impl FnOnce(S3AdminClient<Channel>) -> F,
-    ) -> Result<T, Refused>
+    ) -> Result<T, RpcError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.ask_s3_within(what, self.timeout, call).await
+        self.call_s3_with_timeout(what, self.timeout, call).await
     }
 
     /// Like [`call_s3`](OperatorClient::call_s3), with its own timeout.
-    pub async fn ask_s3_within<T, F>(
+    pub async fn call_s3_with_timeout<T, F>(
         &mut self,
         what: &str,
         timeout: Duration,
         call: impl FnOnce(S3AdminClient<Channel>) -> F,
-    ) -> Result<T, Refused>
+    ) -> Result<T, RpcError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let client =
-            |channel| S3AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+            |channel| S3AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         self.call(what, timeout, |channel| call(client(channel)))
             .await
     }
 
     /// Like [`call_admin`](OperatorClient::call_admin), for the backup service. `timeout` replaces
     /// the default timeout.
-    pub async fn ask_backup<T, F>(
+    pub async fn call_backup<T, F>(
         &mut self,
         what: &str,
         timeout: Option<Duration>,
         call: impl FnOnce(BackupClient<Channel>) -> F,
-    ) -> Result<T, Refused>
+    ) -> Result<T, RpcError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let client =
-            |channel| BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+            |channel| BackupClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let timeout = timeout.unwrap_or(self.timeout);
         self.call(what, timeout, |channel| call(client(channel)))
             .await
     }
 
     /// Like [`call_backup`](OperatorClient::call_backup), for the mirror service.
-    pub async fn ask_mirror<T, F>(
+    pub async fn call_mirror<T, F>(
         &mut self,
         what: &str,
         timeout: Option<Duration>,
         call: impl FnOnce(MirrorClient<Channel>) -> F,
-    ) -> Result<T, Refused>
+    ) -> Result<T, RpcError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let client =
-            |channel| MirrorClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+            |channel| MirrorClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let timeout = timeout.unwrap_or(self.timeout);
         let response = self.call(what, timeout, |channel| call(client(channel)));
         response.await.map_err(|mut refused| {
@@ -238,31 +242,31 @@ impl Operator {
         what: &str,
         timeout: Duration,
         call: impl FnOnce(Channel) -> F,
-    ) -> Result<T, Refused>
+    ) -> Result<T, RpcError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (at, channel) = match self.connected.take() {
+        let (address, channel) = match self.connected.take() {
             Some(connected) => connected,
             None => self.connect().await?,
         };
         match tokio::time::timeout(timeout, call(channel.clone())).await {
-            Ok(Ok(answer)) => {
-                self.connected = Some((at, channel));
-                Ok(answer.into_inner())
+            Ok(Ok(response)) => {
+                self.connected = Some((address, channel));
+                Ok(response.into_inner())
             }
             Ok(Err(status)) => {
                 let lost = status.source().is_some();
-                let refused = refused(what, &at, &status, lost);
-                self.connected = (!lost).then_some((at, channel));
+                let refused = status_error(what, &address, &status, lost);
+                self.connected = (!lost).then_some((address, channel));
                 Err(refused)
             }
-            Err(_) => Err(late(what, &at, timeout)),
+            Err(_) => Err(timeout_error(what, &address, timeout)),
         }
     }
 
-    pub async fn cluster(&mut self) -> Result<api::DescribeClusterResponse, Refused> {
-        self.ask("the cluster", |mut client| async move {
+    pub async fn cluster(&mut self) -> Result<api::DescribeClusterResponse, RpcError> {
+        self.call_admin("the cluster", |mut client| async move {
             client
                 .describe_cluster(api::DescribeClusterRequest {})
                 .await
@@ -270,8 +274,8 @@ impl Operator {
         .await
     }
 
-    pub async fn health(&mut self) -> Result<api::HealthResponse, Refused> {
-        self.ask("health", |mut client| async move {
+    pub async fn health(&mut self) -> Result<api::HealthResponse, RpcError> {
+        self.call_admin("health", |mut client| async move {
             client.health(api::HealthRequest {}).await
         })
         .await
@@ -281,7 +285,7 @@ impl Operator {
     pub async fn kafka(&mut self, context: &Context) -> Result<Admin, Failure> {
         let mut addresses = context.brokers.clone();
         // With only --rpc, the default address may belong to another cluster.
-        if addresses == [args::BROKER] && !self.addresses.is_empty() {
+        if addresses == [args::DEFAULT_BROKER] && !self.addresses.is_empty() {
             let brokers = self.cluster().await?.brokers;
             let listeners = brokers.iter().flat_map(|broker| &broker.listeners);
             addresses = listeners
@@ -299,44 +303,49 @@ impl Operator {
     pub async fn partitions(
         &mut self,
         topic: Option<&str>,
-    ) -> Result<api::ListPartitionsResponse, Refused> {
+    ) -> Result<api::ListPartitionsResponse, RpcError> {
         let topic = topic.unwrap_or_default().to_owned();
-        self.ask("partitions", |mut client| async move {
+        self.call_admin("partitions", |mut client| async move {
             let led_here = false;
-            let wanted = api::ListPartitionsRequest { topic, led_here };
-            client.list_partitions(wanted).await
+            let request = api::ListPartitionsRequest { topic, led_here };
+            client.list_partitions(request).await
         })
         .await
     }
 
     /// Connects to the first broker that responds. If none does, the error has the reason for each.
-    async fn connect(&mut self) -> Result<(String, Channel), Refused> {
+    async fn connect(&mut self) -> Result<(String, Channel), RpcError> {
         if let (Some(discovery), true) = (&mut self.discovery, self.addresses.is_empty()) {
             let found = discovery.find(self.timeout).await;
-            return found.map_err(|failure| Refused {
+            return found.map_err(|failure| RpcError {
                 code: None,
                 failure,
             });
         }
-        let mut knocking = JoinSet::new();
+        let mut attempts = JoinSet::new();
         for address in &self.addresses {
-            knocking.spawn(knock(address.clone(), None, self.timeout, self.tls.clone()));
+            attempts.spawn(connect_and_verify(
+                address.clone(),
+                None,
+                self.timeout,
+                self.tls.clone(),
+            ));
         }
-        let mut silent = Vec::new();
-        while let Some(knocked) = knocking.join_next().await {
-            match knocked {
+        let mut errors = Vec::new();
+        while let Some(attempt) = attempts.join_next().await {
+            match attempt {
                 Ok(Ok(connected)) => return Ok(connected),
-                Ok(Err(why)) => silent.push(why),
-                Err(error) => silent.push(error.to_string().into()),
+                Ok(Err(why)) => errors.push(why),
+                Err(error) => errors.push(error.to_string().into()),
             }
         }
-        Err(nobody(silent))
+        Err(connect_failure(errors))
     }
 }
 
 /// A hanging broker's kernel still accepts connections, so a question is asked too. If it is known which cluster is
 /// wanted, a broker of another is refused.
-pub async fn knock(
+pub async fn connect_and_verify(
     address: String,
     cluster: Option<String>,
     timeout: Duration,
@@ -344,29 +353,31 @@ pub async fn knock(
 ) -> Result<(String, Channel), ConnectError> {
     let opening = async {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = endpoint.map_err(|error| root(&error))?;
+        let endpoint = endpoint.map_err(|error| root_cause(&error))?;
         let channel = match tls.clone() {
             Some(tls) => {
                 endpoint
-                    .connect_with_connector(Secure { tls, timeout })
+                    .connect_with_connector(TlsConnector { tls, timeout })
                     .await
             }
             None => endpoint.connect().await,
         };
-        let channel = channel.map_err(|error| root(&error))?;
-        let asked = api::DescribeBrokerRequest {};
-        let answer = admin_client(channel.clone()).describe_broker(asked).await;
-        let told = answer.map_err(|status| ConnectError {
+        let channel = channel.map_err(|error| root_cause(&error))?;
+        let request = api::DescribeBrokerRequest {};
+        let response = admin_client(channel.clone()).describe_broker(request).await;
+        let description = response.map_err(|status| ConnectError {
             kind: match status.code() {
                 Code::PermissionDenied => ConnectErrorKind::NotAuthorized,
                 Code::Unauthenticated => ConnectErrorKind::CertificateRequired,
                 _ => ConnectErrorKind::Unreachable,
             },
-            message: said(&status),
+            message: status_message(&status),
         })?;
-        let told = told.into_inner();
+        let description = description.into_inner();
         match cluster {
-            Some(wanted) if !told.cluster_id.is_empty() && told.cluster_id != wanted => {
+            Some(expected)
+                if !description.cluster_id.is_empty() && description.cluster_id != expected =>
+            {
                 Err("a broker of another cluster answers there"
                     .to_owned()
                     .into())
@@ -409,12 +420,12 @@ async fn requires_certificate(tls: &Tls, address: &str, timeout: Duration) -> bo
 }
 
 /// A gRPC connector that uses the client library's TLS.
-struct Secure {
+struct TlsConnector {
     tls: Tls,
     timeout: Duration,
 }
 
-impl Service<Uri> for Secure {
+impl Service<Uri> for TlsConnector {
     type Response = TokioIo<TlsStream<TcpStream>>;
     type Error = StdError;
     type Future = BoxFuture<Self::Response, Self::Error>;
@@ -431,7 +442,7 @@ impl Service<Uri> for Secure {
             match tls.connect(&address, "h2", timeout).await {
                 Ok(stream) => Ok(TokioIo::new(stream)),
                 Err(RequestError::Tls {
-                    source: TlsError::NotSpoken | TlsError::HungUp,
+                    source: TlsError::NotTls | TlsError::ConnectionClosed,
                     ..
                 }) => Err("the inter-broker port does not use TLS; pass --rpc-plain".into()),
                 Err(error) => Err(error.into()),
@@ -441,7 +452,7 @@ impl Service<Uri> for Secure {
 }
 
 /// The innermost cause of an error. Tonic's own message is only "transport error".
-fn root(error: &dyn Error) -> String {
+fn root_cause(error: &dyn Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
         last = source;
@@ -449,37 +460,37 @@ fn root(error: &dyn Error) -> String {
     last.to_string()
 }
 
-fn said(status: &Status) -> String {
+fn status_message(status: &Status) -> String {
     match status.source() {
-        Some(source) => root(source),
+        Some(source) => root_cause(source),
         None if status.message().is_empty() => status.code().description().to_owned(),
         None => status.message().to_owned(),
     }
 }
 
-fn nobody(errors: Vec<ConnectError>) -> Refused {
+fn connect_failure(errors: Vec<ConnectError>) -> RpcError {
     let hint = "check that a broker is running and that --rpc or LOGCTL_RPC is its inter-broker address, not its Kafka \
                 listener; if that port uses TLS, pass --tls";
-    Refused {
+    RpcError {
         code: None,
         failure: connect_error::combine(errors, hint),
     }
 }
 
-fn late(what: &str, at: &str, timeout: Duration) -> Refused {
-    let message = format!("{what}: {at} has not answered within {timeout:?}");
+fn timeout_error(what: &str, address: &str, timeout: Duration) -> RpcError {
+    let message = format!("{what}: {address} has not answered within {timeout:?}");
     let hint = "increase --timeout to wait longer; a requested change may still have been applied";
-    Refused {
+    RpcError {
         code: None,
         failure: Failure::new(Exit::Unreachable, message).hint(hint),
     }
 }
 
-fn refused(what: &str, at: &str, status: &Status, lost: bool) -> Refused {
-    let message = format!("{what}: {} (reported by {at})", said(status));
+fn status_error(what: &str, address: &str, status: &Status, lost: bool) -> RpcError {
+    let message = format!("{what}: {} (reported by {address})", status_message(status));
     let failure = match status.code() {
         _ if lost => {
-            let message = format!("{what}: {at}: {}", said(status));
+            let message = format!("{what}: {address}: {}", status_message(status));
             let hint = "the connection was lost; a requested change may still have been applied";
             Failure::new(Exit::Unreachable, message).hint(hint)
         }
@@ -496,7 +507,7 @@ fn refused(what: &str, at: &str, status: &Status, lost: bool) -> Refused {
             ),
         _ => Failure::new(Exit::Failed, message),
     };
-    Refused {
+    RpcError {
         code: (!lost).then_some(status.code()),
         failure,
     }
@@ -506,9 +517,9 @@ fn refused(what: &str, at: &str, status: &Status, lost: bool) -> Refused {
 mod tests {
     use super::*;
 
-    fn told(refused: Refused) -> (Exit, String, Option<String>) {
+    fn failure_parts(refused: RpcError) -> (Exit, String, Option<String>) {
         match Failure::from(refused) {
-            Failure::Told {
+            Failure::Reported {
                 exit,
                 message,
                 hint,
@@ -519,9 +530,10 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_who_and_what_to_do() {
+    fn an_error_names_the_request_the_broker_and_a_remedy() {
         let status = Status::not_found("there is no broker 9");
-        let (exit, message, hint) = told(refused("drain of node 9", "a:1", &status, false));
+        let (exit, message, hint) =
+            failure_parts(status_error("drain of node 9", "a:1", &status, false));
         assert_eq!(exit, Exit::NotFound);
         assert_eq!(
             message,
@@ -529,21 +541,24 @@ mod tests {
         );
         assert!(hint.unwrap().contains("logctl node list"));
         let status = Status::failed_precondition("no room");
-        let (exit, _, hint) = told(refused("x", "a:1", &status, false));
+        let (exit, _, hint) = failure_parts(status_error("x", "a:1", &status, false));
         assert_eq!((exit, hint), (Exit::Failed, None));
     }
 
     #[test]
     fn a_lost_connection_is_not_a_refusal() {
         let status = Status::unavailable("gone");
-        let lost = refused("x", "a:1", &status, true);
+        let lost = status_error("x", "a:1", &status, true);
         assert_eq!(lost.code, None);
-        assert_eq!(told(lost).0, Exit::Unreachable);
-        assert_eq!(told(refused("x", "a:1", &status, false)).0, Exit::Failed);
+        assert_eq!(failure_parts(lost).0, Exit::Unreachable);
+        assert_eq!(
+            failure_parts(status_error("x", "a:1", &status, false)).0,
+            Exit::Failed
+        );
     }
 
     #[tokio::test]
-    async fn everyone_who_was_asked_in_vain_is_named() {
+    async fn every_unreachable_address_is_named() {
         // The sockets are bound, so that no other process can use the ports, but they do not
         // listen.
         let sockets = [(); 2].map(|()| tokio::net::TcpSocket::new_v4().unwrap());
@@ -551,8 +566,9 @@ mod tests {
             socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
             socket.local_addr().unwrap().to_string()
         });
-        let mut operator = Operator::at(addresses.to_vec(), WATCHED_WITHIN, None);
-        let (exit, message, _) = told(operator.health().await.unwrap_err());
+        let mut operator =
+            OperatorClient::with_addresses(addresses.to_vec(), POLL_REQUEST_TIMEOUT, None);
+        let (exit, message, _) = failure_parts(operator.health().await.unwrap_err());
         assert_eq!(exit, Exit::Unreachable);
         for address in addresses {
             assert!(message.contains(&format!("{address}: ")), "{message}");

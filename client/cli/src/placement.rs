@@ -5,7 +5,7 @@
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, STATUS_UNKNOWN};
+use crate::operator::{OPTIONAL_STATUS_TIMEOUT, OperatorClient, STATUS_UNKNOWN};
 
 /// A zone's outage can affect every topic.
 const SHOWN_PER_KIND_MAX: usize = 5;
@@ -22,8 +22,8 @@ pub struct PlacementWarning {
     pub detail: String,
 }
 
-pub async fn fetch(operator: &mut Operator) -> Vec<PlacementWarning> {
-    let response = operator.ask("replica placement", |mut client| async move {
+pub async fn fetch(operator: &mut OperatorClient) -> Vec<PlacementWarning> {
+    let response = operator.call_admin("replica placement", |mut client| async move {
         let request = api::ListPlacementProblemsRequest { local: false };
         client.list_placement_problems(request).await
     });

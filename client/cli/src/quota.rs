@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_client_core::{Admin, Quota, QuotaRate};
 use serde::Serialize;
 
@@ -19,7 +19,7 @@ pub enum Action {
     )]
     Set {
         #[command(flatten)]
-        whose: Whose,
+        whose: QuotaEntity,
         #[command(flatten)]
         limits: LimitFlags,
         /// Remove the existing limits that this command does not set
@@ -40,14 +40,14 @@ pub enum Action {
     )]
     Delete {
         #[command(flatten)]
-        whose: Whose,
+        whose: QuotaEntity,
     },
 }
 
 /// For a user, for a program, for a user's program, or for an address.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-pub struct Whose {
+pub struct QuotaEntity {
     /// User name, or `*` for the default that applies to each user without a quota
     #[arg(long, value_name = "USER", id = "quota-user")]
     of_user: Option<String>,
@@ -59,7 +59,7 @@ pub struct Whose {
     of_ip: Option<String>,
 }
 
-impl Whose {
+impl QuotaEntity {
     fn without_limits(self) -> Quota {
         match self.of_ip {
             Some(ip) => Quota::of_ip(&ip),
@@ -98,7 +98,7 @@ pub struct LimitFlags {
 }
 
 #[derive(Debug, Serialize)]
-struct Limits {
+struct QuotaRow {
     user: Option<String>,
     client_id: Option<String>,
     ip: Option<String>,
@@ -109,9 +109,9 @@ struct Limits {
     connection_rate: Option<u32>,
 }
 
-impl From<Quota> for Limits {
-    fn from(quota: Quota) -> Limits {
-        Limits {
+impl From<Quota> for QuotaRow {
+    fn from(quota: Quota) -> QuotaRow {
+        QuotaRow {
             user: quota.user,
             client_id: quota.client_id,
             ip: quota.ip,
@@ -126,9 +126,9 @@ impl From<Quota> for Limits {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllLimits(Vec<Limits>);
+struct QuotaList(Vec<QuotaRow>);
 
-impl Shown for AllLimits {
+impl Printable for QuotaList {
     fn table(&self) -> String {
         let mut clients = Table::new(&[
             "USER",
@@ -180,11 +180,15 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         Action::Delete { whose } => {
             let none = whose.without_limits();
             admin.set_quota(&none).await?;
-            context.out.show_json(&Limits::from(none))?;
+            context.out.show_json(&QuotaRow::from(none))?;
         }
         Action::List => {
-            let all = admin.quotas().await?.into_iter().map(Limits::from);
-            context.out.show(&AllLimits(all.collect()))?;
+            let all = admin
+                .describe_quotas()
+                .await?
+                .into_iter()
+                .map(QuotaRow::from);
+            context.out.show(&QuotaList(all.collect()))?;
         }
     }
     Ok(Exit::Done)
@@ -197,7 +201,7 @@ async fn set(
     merge: bool,
 ) -> Result<(), Failure> {
     // The old limits are only reported, so an ACL that denies reading them must not prevent the change.
-    let existing = admin.quotas().await.unwrap_or_else(|error| {
+    let existing = admin.describe_quotas().await.unwrap_or_else(|error| {
         context
             .out
             .warn(&format!("cannot read the existing limits: {error}"));
@@ -223,7 +227,7 @@ async fn set(
                 .note(&format!("removed the {flag} limit of {old}"));
         }
     }
-    context.out.show_json(&Limits::from(quota))
+    context.out.show_json(&QuotaRow::from(quota))
 }
 
 /// The limits of a user or client id, with their units.

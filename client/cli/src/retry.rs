@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use logctl_common::context::Context;
 use logctl_common::failure::Failure;
-use logctl_common::output::{Out, escaped};
+use logctl_common::output::{OutputWriter, escaped};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use crate::operator::Refused;
+use crate::operator::RpcError;
 
 /// Errors end a long command when they have lasted this long without any progress.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(90);
@@ -18,7 +18,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
 pub struct StepRetry {
-    out: Out,
+    out: OutputWriter,
     timeout: Duration,
     codes: &'static [Code],
     repeats_unanswered: bool,
@@ -49,8 +49,8 @@ impl StepRetry {
 
     pub async fn run<T>(
         self,
-        mut step: impl AsyncFnMut() -> Result<T, Refused>,
-    ) -> Result<T, Refused> {
+        mut step: impl AsyncFnMut() -> Result<T, RpcError>,
+    ) -> Result<T, RpcError> {
         let (mut failing_since, mut backoff) = (None, BACKOFF_MIN);
         loop {
             let refused = match step().await {
@@ -67,7 +67,7 @@ impl StepRetry {
                 return Err(refused);
             }
             if backoff == BACKOFF_MIN
-                && let Failure::Told { message, .. } = refused.into()
+                && let Failure::Reported { message, .. } = refused.into()
             {
                 self.out.note(&format!("{}; retrying", escaped(&message)));
             }

@@ -10,12 +10,12 @@ use activity::{Activity, Sampler};
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Format, Shown, Table, or_dash};
+use logctl_common::output::{Format, Printable, Table, or_dash};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::load::{self, Load};
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 use crate::watch;
 
 /// A broker that hangs must not freeze the display.
@@ -29,34 +29,34 @@ pub struct Options {
     #[arg(long)]
     once: bool,
     #[command(flatten)]
-    rpc: Rpc,
+    rpc: RpcOptions,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Snapshot {
+struct LoadSnapshot {
     /// The broker whose view this is.
     reported_by: i32,
     gossip_enabled: bool,
-    brokers: Vec<Row>,
+    brokers: Vec<BrokerRow>,
     #[serde(flatten)]
     activity: Activity,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Row {
+struct BrokerRow {
     node_id: i32,
     alive: bool,
     load: Option<Load>,
 }
 
-impl From<api::DescribeLoadResponse> for Snapshot {
-    fn from(response: api::DescribeLoadResponse) -> Snapshot {
-        let rows = response.brokers.into_iter().map(|broker| Row {
+impl From<api::DescribeLoadResponse> for LoadSnapshot {
+    fn from(response: api::DescribeLoadResponse) -> LoadSnapshot {
+        let rows = response.brokers.into_iter().map(|broker| BrokerRow {
             node_id: broker.node_id,
             alive: broker.alive,
             load: broker.load.map(Load::from),
         });
-        Snapshot {
+        LoadSnapshot {
             reported_by: response.node_id,
             gossip_enabled: response.gossip_enabled,
             brokers: rows.collect(),
@@ -65,11 +65,11 @@ impl From<api::DescribeLoadResponse> for Snapshot {
     }
 }
 
-impl Shown for Snapshot {
+impl Printable for LoadSnapshot {
     fn table(&self) -> String {
         let mut table = Table::new(&[&[">NODE", "ALIVE", "VERSION"][..], &load::HEADERS].concat())
             .wide_only(&["VERSION"]);
-        for Row {
+        for BrokerRow {
             node_id,
             alive,
             load,
@@ -85,22 +85,22 @@ impl Shown for Snapshot {
         table.render() + &self.activity.tables()
     }
 
-    fn alarm(&self) -> Option<&'static str> {
+    fn highlighted_word(&self) -> Option<&'static str> {
         Some("no")
     }
 }
 
-async fn snapshot(operator: &mut Operator) -> Result<Snapshot, Failure> {
+async fn snapshot(operator: &mut OperatorClient) -> Result<LoadSnapshot, Failure> {
     Ok(load::fetch(operator).await?.into())
 }
 
 pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    let (out, mut operator) = (context.out, Operator::new(context, options.rpc));
+    let (out, mut operator) = (context.out, OperatorClient::new(context, options.rpc));
     let is_table = out.format == Format::Table;
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     let redraws = is_table && !options.once && io::stdout().is_terminal() && !is_dumb;
     let mut is_first = true;
-    let mut show = |snapshot: &Snapshot| {
+    let mut show = |snapshot: &LoadSnapshot| {
         if redraws {
             out.data(CLEAR_SCREEN.as_bytes())?;
         } else if is_table && !is_first {
@@ -114,23 +114,23 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         Ok::<(), Failure>(())
     };
     if !options.once {
-        operator.watching();
+        operator.use_poll_timeout();
     }
     let (admin, mut sampler) = (operator.kafka(context).await?, Sampler::default());
-    let mut look = async || {
+    let mut poll = async || {
         let brokers = snapshot(&mut operator).await?;
         let activity = Box::pin(sampler.sample(&admin, context.timeout_or(ACTIVITY_TIMEOUT))).await;
-        Ok::<_, Failure>(Snapshot {
+        Ok::<_, Failure>(LoadSnapshot {
             activity,
             ..brokers
         })
     };
     if options.once {
-        let mut latest = look().await?;
+        let mut latest = poll().await?;
         // Rates need a second sample.
         if !latest.activity.topics.is_empty() {
-            tokio::time::sleep(watch::BETWEEN_LOOKS).await;
-            latest = look().await?;
+            tokio::time::sleep(watch::WATCH_INTERVAL).await;
+            latest = poll().await?;
         }
         show(&latest)?;
         return Ok(Exit::Done);
@@ -138,7 +138,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     tokio::select! {
         // Signal handlers are installed before the terminal's mode changes.
         biased;
-        ended = watch::changes(out, look, show) => ended,
+        ended = watch::print_changes(out, poll, show) => ended,
         Some(()) = keyboard::quit_key(), if redraws => Ok(Exit::Done),
     }
 }
@@ -183,6 +183,6 @@ NODE  ALIVE      DATA  DISK      IN/S  OUT/S     CPU  FSYNC  AGE  ALARMS
    2  no          0 B     -       0 B    0 B    0.0%      -   5m  stale,disk_full
    3  no            -     -         -      -       -      -    -  -
 ";
-        assert_eq!(Snapshot::from(response).table(), expected);
+        assert_eq!(LoadSnapshot::from(response).table(), expected);
     }
 }

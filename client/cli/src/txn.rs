@@ -11,7 +11,7 @@ use logctl_common::confirm;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::lookup;
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_client_core::error::AdminError;
 use logd_client_core::{Admin, ErrorCode, TransactionDescription};
 use logd_client_tools::inspect::times;
@@ -36,11 +36,11 @@ pub enum Action {
         id: String,
     },
     /// Abort an open transaction to unblock read_committed consumers
-    Abort(Abort),
+    Abort(AbortOptions),
 }
 
 #[derive(Debug, Args)]
-pub struct Abort {
+pub struct AbortOptions {
     /// The producer's transactional.id; the producer is fenced until it restarts
     #[arg(value_name = "TRANSACTIONAL-ID")]
     id: String,
@@ -50,7 +50,7 @@ pub struct Abort {
 }
 
 #[derive(Debug, Serialize)]
-struct Listed {
+struct TransactionRow {
     transactional_id: String,
     state: String,
     producer_id: i64,
@@ -61,9 +61,9 @@ struct Listed {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<Listed>);
+struct TransactionList(Vec<TransactionRow>);
 
-impl Shown for List {
+impl Printable for TransactionList {
     fn table(&self) -> String {
         let headers = [
             "TRANSACTIONAL-ID",
@@ -73,13 +73,13 @@ impl Shown for List {
             "COORDINATOR",
         ];
         let mut table = Table::new(&headers);
-        for one in &self.0 {
+        for transaction in &self.0 {
             table.row([
-                one.transactional_id.clone(),
-                one.state.clone(),
-                one.producer_id.to_string(),
-                or_dash(one.open_since.map(times::shown)),
-                one.coordinator.clone(),
+                transaction.transactional_id.clone(),
+                transaction.state.clone(),
+                transaction.producer_id.to_string(),
+                or_dash(transaction.open_since.map(times::format_local)),
+                transaction.coordinator.clone(),
             ]);
         }
         table.render()
@@ -87,7 +87,7 @@ impl Shown for List {
 }
 
 #[derive(Debug, Serialize)]
-struct Described {
+struct TransactionReport {
     transactional_id: String,
     state: String,
     producer_id: i64,
@@ -96,11 +96,11 @@ struct Described {
     /// Milliseconds since 1970.
     open_since: Option<i64>,
     coordinator: String,
-    partitions: Vec<Place>,
+    partitions: Vec<PartitionRef>,
 }
 
 #[derive(Debug, Serialize)]
-struct Place {
+struct PartitionRef {
     topic: String,
     partition: i32,
 }
@@ -112,24 +112,24 @@ struct AbortResult<'a> {
     status: &'static str,
 }
 
-impl From<TransactionDescription> for Described {
-    fn from(found: TransactionDescription) -> Described {
-        let places = found.partitions.into_iter();
-        let places = places.map(|(topic, partition)| Place { topic, partition });
-        Described {
+impl From<TransactionDescription> for TransactionReport {
+    fn from(found: TransactionDescription) -> TransactionReport {
+        let entries = found.partitions.into_iter();
+        let entries = entries.map(|(topic, partition)| PartitionRef { topic, partition });
+        TransactionReport {
             transactional_id: found.id,
             state: found.state,
             producer_id: found.producer_id,
             producer_epoch: found.producer_epoch,
             timeout_ms: u64::try_from(found.timeout.as_millis()).unwrap_or(u64::MAX),
-            open_since: found.open_since,
+            open_since: found.start_time_ms,
             coordinator: found.coordinator,
-            partitions: places.collect(),
+            partitions: entries.collect(),
         }
     }
 }
 
-impl Shown for Described {
+impl Printable for TransactionReport {
     fn table(&self) -> String {
         let mut head = Table::new(&[
             "TRANSACTIONAL-ID",
@@ -144,19 +144,19 @@ impl Shown for Described {
         head.row([
             self.transactional_id.clone(),
             self.state.clone(),
-            or_dash(self.open_since.map(times::shown)),
+            or_dash(self.open_since.map(times::format_local)),
             (self.timeout_ms / 1000).to_string(),
             self.producer_id.to_string(),
             self.producer_epoch.to_string(),
             self.coordinator.clone(),
         ]);
-        let mut places = Table::new(&["TOPIC", ">PARTITION"]);
-        for place in &self.partitions {
-            places.row([place.topic.clone(), place.partition.to_string()]);
+        let mut entries = Table::new(&["TOPIC", ">PARTITION"]);
+        for entry in &self.partitions {
+            entries.row([entry.topic.clone(), entry.partition.to_string()]);
         }
-        match places.is_empty() {
+        match entries.is_empty() {
             true => head.render(),
-            false => head.render() + "\n" + &places.render(),
+            false => head.render() + "\n" + &entries.render(),
         }
     }
 }
@@ -166,7 +166,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         Action::List { open_for } => list(context, open_for).await,
         Action::Describe { id } => {
             let found = find(&context.connect().await?.admin(), &id).await?;
-            context.out.show(&Described::from(found))?;
+            context.out.show(&TransactionReport::from(found))?;
             Ok(Exit::Done)
         }
         Action::Abort(options) => abort(context, options).await,
@@ -180,15 +180,17 @@ fn millis(span: Duration) -> i64 {
 async fn list(context: &Context, open_for: Option<Duration>) -> Result<Exit, Failure> {
     let all = context.connect().await?.admin().list_transactions().await?;
     let latest = open_for.map(|span| Timestamp::now().as_millisecond() - millis(span));
-    let wanted = |since: Option<i64>| latest.is_none_or(|at| since.is_some_and(|s| s < at));
-    let all = all.into_iter().filter(|one| wanted(one.open_since));
-    let list = List(
-        all.map(|one| Listed {
-            transactional_id: one.id,
-            state: one.state,
-            producer_id: one.producer_id,
-            open_since: one.open_since,
-            coordinator: one.coordinator,
+    let is_old_enough = |since: Option<i64>| latest.is_none_or(|at| since.is_some_and(|s| s < at));
+    let all = all
+        .into_iter()
+        .filter(|transaction| is_old_enough(transaction.start_time_ms));
+    let list = TransactionList(
+        all.map(|transaction| TransactionRow {
+            transactional_id: transaction.id,
+            state: transaction.state,
+            producer_id: transaction.producer_id,
+            open_since: transaction.start_time_ms,
+            coordinator: transaction.coordinator,
         })
         .collect(),
     );
@@ -207,8 +209,11 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionDescription, Failure
             let all = admin.list_transactions().await.unwrap_or_default();
             let failure = Failure::not_found(format!("transactional id {id:?} does not exist"));
             Err(
-                match lookup::nearest(id, all.iter().map(|one| one.id.as_str())) {
-                    Some(meant) => failure.hint(format!("did you mean {meant:?}?")),
+                match lookup::likely_intended(
+                    id,
+                    all.iter().map(|transaction| transaction.id.as_str()),
+                ) {
+                    Some(suggestion) => failure.hint(format!("did you mean {suggestion:?}?")),
                     None => failure.hint("list transactional ids with `logctl txn list`"),
                 },
             )
@@ -221,7 +226,7 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionDescription, Failure
 /// stopped.
 fn is_open(found: &TransactionDescription) -> Result<bool, Failure> {
     if found.state != "PrepareCommit" {
-        return Ok(found.open_since.is_some());
+        return Ok(found.start_time_ms.is_some());
     }
     let id = &found.id;
     let message = format!("the transaction of {id:?} is being committed, which nothing can undo");
@@ -230,8 +235,8 @@ fn is_open(found: &TransactionDescription) -> Result<bool, Failure> {
     Err(Failure::new(Exit::Failed, message).hint(hint))
 }
 
-async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
-    confirm::must_be_able_to_ask(options.yes, "aborting")?;
+async fn abort(context: &Context, options: AbortOptions) -> Result<Exit, Failure> {
+    confirm::require_terminal_or_yes(options.yes, "aborting")?;
     let admin = context.connect().await?.admin();
     let id = &options.id;
     let report = |status| {
@@ -247,13 +252,13 @@ async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
         return report("not_open");
     }
     if !options.yes {
-        let begun = found.open_since;
-        if !confirm::agreed(&Described::from(found).table(), "Abort it?")? {
+        let opened_at = found.start_time_ms;
+        if !confirm::prompt(&TransactionReport::from(found).table(), "Abort it?")? {
             context.out.note("nothing was aborted");
             return Ok(Exit::Failed);
         }
         let now = find(&admin, id).await?;
-        if !is_open(&now)? || now.open_since != begun {
+        if !is_open(&now)? || now.start_time_ms != opened_at {
             context
                 .out
                 .note("the producer ended the transaction in the meantime");
@@ -264,9 +269,11 @@ async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
         let aborted: Result<(), AdminError> = admin.abort_transaction(id).await;
         aborted.map_err(Failure::from)
     };
-    let look = format!("logctl txn describe {id}");
+    let describe_command = format!("logctl txn describe {id}");
     let what = format!("transactional id {id:?}");
-    Interruptible::new().run(&what, &look, change).await?;
+    Interruptible::new()
+        .run(&what, &describe_command, change)
+        .await?;
     // The transaction was aborted, unless its producer committed it just before.
     let note = "the transaction has ended; its producer is fenced until it restarts";
     context.out.note(note);

@@ -13,7 +13,10 @@ use logctl_common::context::GLOBAL_HEADING;
 ///
 /// # Errors
 /// The error holds the text to print. A request for help is also returned as an error.
-pub fn parsed(command: Command, line: impl Iterator<Item = OsString>) -> Result<ArgMatches, Error> {
+pub fn parse_args(
+    command: Command,
+    line: impl Iterator<Item = OsString>,
+) -> Result<ArgMatches, Error> {
     let line: Vec<OsString> = line.collect();
     let command = match is_width_known() {
         true => command,
@@ -29,7 +32,7 @@ pub fn parsed(command: Command, line: impl Iterator<Item = OsString>) -> Result<
             let brief = command.mut_subcommands(with_brief_help);
             brief.try_get_matches_from(&line).err().unwrap_or(error)
         }
-        _ => with_replacement_tip(without_aliases(typed_alone(error, command, &line))),
+        _ => with_replacement_tip(without_aliases(without_environment(error, command, &line))),
     })
 }
 
@@ -98,7 +101,7 @@ fn is_width_known() -> bool {
 /// Parses again without environment variables. Clap's usage line lists every option that has a
 /// value, so one that is set by the environment looks required. The new error is used only if it
 /// has the same kind, because the environment may have been the cause.
-fn typed_alone(error: Error, command: Command, line: &[OsString]) -> Error {
+fn without_environment(error: Error, command: Command, line: &[OsString]) -> Error {
     let without = without_variables(command).try_get_matches_from(line);
     match without {
         Err(same) if same.kind() == error.kind() => same,
@@ -141,25 +144,25 @@ mod tests {
     use super::*;
     use clap::CommandFactory;
 
-    fn said(line: &[&str]) -> String {
+    fn error_text(line: &[&str]) -> String {
         let line = line.iter().map(OsString::from);
-        let error = parsed(crate::cli::Cli::command(), line).unwrap_err();
+        let error = parse_args(crate::cli::Cli::command(), line).unwrap_err();
         error.to_string()
     }
 
     #[test]
     fn names_of_one_letter_are_not_proposed() {
-        let pull = said(&["logctl", "pull"]);
+        let pull = error_text(&["logctl", "pull"]);
         assert!(pull.contains("unrecognized subcommand 'pull'"), "{pull}");
         assert!(!pull.contains("tip:"), "{pull}");
-        let docter = said(&["logctl", "docter"]);
+        let docter = error_text(&["logctl", "docter"]);
         assert!(docter.contains("'doctor'"), "{docter}");
     }
 
     #[test]
     fn only_the_help_command_repeats_the_global_options() {
-        assert!(!said(&["logctl", "topic", "list", "--help"]).contains("--keystore"));
-        assert!(said(&["logctl", "help", "topic", "list"]).contains("--keystore"));
+        assert!(!error_text(&["logctl", "topic", "list", "--help"]).contains("--keystore"));
+        assert!(error_text(&["logctl", "help", "topic", "list"]).contains("--keystore"));
     }
 
     #[test]
@@ -173,7 +176,7 @@ mod tests {
             ("consume orders -o start", "use `--offset`"),
         ] {
             let words: Vec<_> = ["logctl"].into_iter().chain(line.split(' ')).collect();
-            let error = said(&words);
+            let error = error_text(&words);
             assert!(error.contains(tip), "{error}");
         }
     }

@@ -7,100 +7,103 @@ use std::future::Future;
 use std::time::Duration;
 
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 use logctl_common::signals::{Signals, reader_gone};
 use logd_client_core::ErrorCode;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// Short enough for a user who watches the progress.
-const PAUSE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The interval between two polls of [`print_changes`].
-pub const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
+pub const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of one poll.
 #[derive(Debug)]
-pub enum Step<T> {
-    Over(T),
+pub enum PollStatus<T> {
+    Done(T),
     /// Not done yet, with a progress message.
-    Going(String),
+    Pending(String),
 }
 
 /// # Errors
 /// On a timeout, on an interrupt, or if a poll fails with an error that waiting cannot resolve.
-pub async fn until_over<T>(
-    out: Out,
+pub async fn poll_until_done<T>(
+    out: OutputWriter,
     what: &str,
     limit: Duration,
-    look: impl AsyncFnMut() -> Result<Step<T>, Failure>,
+    poll: impl AsyncFnMut() -> Result<PollStatus<T>, Failure>,
 ) -> Result<T, Failure> {
     let mut signals = Signals::listen();
     tokio::select! {
-        over = looking(out, what, limit, look) => over,
+        over = poll_loop(out, what, limit, poll) => over,
         exit = signals.next() => Err(Failure::new(exit, format!("{what}: stopped waiting"))),
     }
 }
 
-async fn looking<T>(
-    out: Out,
+async fn poll_loop<T>(
+    out: OutputWriter,
     what: &str,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> Result<Step<T>, Failure>,
+    mut poll: impl AsyncFnMut() -> Result<PollStatus<T>, Failure>,
 ) -> Result<T, Failure> {
     let deadline = Instant::now() + limit;
-    let mut said = String::new();
+    let mut last_progress = String::new();
     loop {
-        let now = match timeout_at(deadline, look()).await {
-            Ok(Ok(Step::Over(value))) => return Ok(value),
-            Ok(Ok(Step::Going(now))) => now,
+        let now = match timeout_at(deadline, poll()).await {
+            Ok(Ok(PollStatus::Done(value))) => return Ok(value),
+            Ok(Ok(PollStatus::Pending(now))) => now,
             // Waiting does not grant access.
             Ok(Err(failure)) if failure.has_code(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(failure);
             }
-            Ok(Err(Failure::Told {
+            Ok(Err(Failure::Reported {
                 exit: Exit::Unreachable,
                 message,
                 ..
             })) => message,
             Ok(Err(failure)) => return Err(failure),
-            Err(_) => return Err(late(what, limit, &said)),
+            Err(_) => return Err(timeout_failure(what, limit, &last_progress)),
         };
-        if now != said {
+        if now != last_progress {
             out.note(&now);
-            said = now;
+            last_progress = now;
         }
-        if within(deadline, sleep(PAUSE)).await.is_none() {
-            return Err(late(what, limit, &said));
+        if before_deadline(deadline, sleep(POLL_INTERVAL))
+            .await
+            .is_none()
+        {
+            return Err(timeout_failure(what, limit, &last_progress));
         }
     }
 }
 
 /// Prints a value whenever it changes, until the user interrupts or stdout is closed. Temporarily
 /// unreachable brokers do not end it, unless no poll has succeeded yet.
-pub async fn changes<T: PartialEq>(
-    out: Out,
-    look: impl AsyncFnMut() -> Result<T, Failure>,
+pub async fn print_changes<T: PartialEq>(
+    out: OutputWriter,
+    poll: impl AsyncFnMut() -> Result<T, Failure>,
     show: impl FnMut(&T) -> Result<(), Failure>,
 ) -> Result<Exit, Failure> {
     let mut signals = Signals::listen();
     tokio::select! {
-        failure = showing(out, look, show) => Err(failure),
+        failure = print_loop(out, poll, show) => Err(failure),
         exit = signals.next() => Ok(exit),
         () = reader_gone() => Ok(Exit::Done),
     }
 }
 
 /// Returns why it ended.
-async fn showing<T: PartialEq>(
-    out: Out,
-    mut look: impl AsyncFnMut() -> Result<T, Failure>,
+async fn print_loop<T: PartialEq>(
+    out: OutputWriter,
+    mut poll: impl AsyncFnMut() -> Result<T, Failure>,
     mut show: impl FnMut(&T) -> Result<(), Failure>,
 ) -> Failure {
-    let (mut last, mut silent) = (None, false);
+    let (mut last, mut is_unreachable) = (None, false);
     loop {
-        match look().await {
+        match poll().await {
             Ok(now) => {
-                silent = false;
+                is_unreachable = false;
                 if last.as_ref() != Some(&now)
                     && let Err(failure) = show(&now)
                 {
@@ -112,21 +115,21 @@ async fn showing<T: PartialEq>(
                 return failure;
             }
             Err(failure) => {
-                if !silent {
+                if !is_unreachable {
                     out.fail(&failure);
                 }
-                silent = true;
+                is_unreachable = true;
             }
         }
-        sleep(BETWEEN_LOOKS).await;
+        sleep(WATCH_INTERVAL).await;
     }
 }
 
-async fn within<T>(deadline: Instant, done: impl Future<Output = T>) -> Option<T> {
+async fn before_deadline<T>(deadline: Instant, done: impl Future<Output = T>) -> Option<T> {
     timeout_at(deadline, done).await.ok()
 }
 
-fn late(what: &str, limit: Duration, last: &str) -> Failure {
+fn timeout_failure(what: &str, limit: Duration, last: &str) -> Failure {
     let last = match last {
         "" => "no broker responded",
         last => last,
@@ -141,30 +144,30 @@ mod tests {
     use super::*;
     use logctl_common::output::Format;
 
-    const OUT: Out = Out {
+    const OUT: OutputWriter = OutputWriter {
         format: Format::Table,
         quiet: true,
     };
 
     #[tokio::test]
-    async fn a_broker_that_is_away_for_a_moment_does_not_end_a_wait() {
-        let mut looks = 0;
-        let over = until_over(OUT, "it", Duration::from_secs(60), async || {
-            looks += 1;
-            match looks {
+    async fn a_briefly_unreachable_broker_does_not_end_a_wait() {
+        let mut polls = 0;
+        let over = poll_until_done(OUT, "it", Duration::from_secs(60), async || {
+            polls += 1;
+            match polls {
                 1 => Err(Failure::new(Exit::Unreachable, "away")),
-                2 => Ok(Step::Going("half".to_owned())),
-                _ => Ok(Step::Over(looks)),
+                2 => Ok(PollStatus::Pending("half".to_owned())),
+                _ => Ok(PollStatus::Done(polls)),
             }
         });
         assert_eq!(over.await.unwrap(), 3);
     }
 
     #[tokio::test]
-    async fn a_wait_that_is_not_over_in_time_says_how_far_it_was() {
+    async fn a_timeout_reports_the_last_progress() {
         let limit = Duration::from_millis(20);
-        let over = until_over::<()>(OUT, "it", limit, async || {
-            Ok(Step::Going("half".to_owned()))
+        let over = poll_until_done::<()>(OUT, "it", limit, async || {
+            Ok(PollStatus::Pending("half".to_owned()))
         });
         let failure = over.await.unwrap_err();
         assert_eq!(failure.exit(), Exit::Unreachable);
@@ -173,7 +176,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_refusal_ends_a_wait() {
-        let over = until_over::<()>(OUT, "it", Duration::from_secs(60), async || {
+        let over = poll_until_done::<()>(OUT, "it", Duration::from_secs(60), async || {
             Err(Failure::not_found("gone"))
         });
         assert_eq!(over.await.unwrap_err().exit(), Exit::NotFound);

@@ -82,7 +82,8 @@ async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
              --zookeeper HOST:PORT selects another server",
         ));
     }
-    let reachable = |(address, kafka): &(String, String)| endpoints::from_here(address, kafka);
+    let reachable =
+        |(address, kafka): &(String, String)| endpoints::resolve_wildcard(address, kafka);
     Ok(reported.iter().map(reachable).collect())
 }
 

@@ -55,7 +55,7 @@ pub struct Options {
 
 /// The TLS and SASL settings that every connection to a broker uses.
 #[derive(Clone, Debug, Default)]
-pub struct Access {
+pub struct ClientSecurity {
     pub tls: Option<Tls>,
     pub(crate) login: Option<Login>,
     /// Whether a password may be sent without TLS.
@@ -72,11 +72,11 @@ impl Options {
     }
 
     /// Reads the files, and asks for the password if no file has it.
-    pub fn open(&self, profile: &Profile) -> Result<Access, Failure> {
-        let trusted = self.tls.as_deref().or(profile.tls.as_deref());
-        let tls = self.keystores.open(trusted)?;
+    pub fn load(&self, profile: &Profile) -> Result<ClientSecurity, Failure> {
+        let ca_path = self.tls.as_deref().or(profile.tls.as_deref());
+        let tls = self.keystores.load(ca_path)?;
         let login = self.credentials.login(profile)?;
-        Ok(Access {
+        Ok(ClientSecurity {
             tls,
             login,
             allows_cleartext: self.credentials.allows_cleartext(profile),
@@ -84,7 +84,10 @@ impl Options {
     }
 
     /// Fills in what `access` lacks from `--command-config`, and returns that file's bootstrap servers.
-    pub fn apply_command_config(&self, access: &mut Access) -> Result<Vec<String>, Failure> {
+    pub fn apply_command_config(
+        &self,
+        access: &mut ClientSecurity,
+    ) -> Result<Vec<String>, Failure> {
         let Some(path) = &self.command_config else {
             return Ok(Vec::new());
         };
@@ -105,9 +108,9 @@ impl Options {
     }
 }
 
-impl Access {
+impl ClientSecurity {
     /// Adds a reminder to the note about an empty list, if ACLs may be the reason.
-    pub fn or_hidden(&self, note: &str) -> String {
+    pub fn with_acl_reminder(&self, note: &str) -> String {
         match self.tls.is_some() || self.login.is_some() {
             true => format!("{note}\nthe list omits what this user may not describe"),
             false => note.to_owned(),

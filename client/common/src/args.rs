@@ -11,10 +11,10 @@ use logd_client_tools::properties::{KAFKA_PORT, address};
 use logd_properties::units::parse_timeout;
 
 /// The default bootstrap server.
-pub const BROKER: &str = "127.0.0.1:9092";
+pub const DEFAULT_BROKER: &str = "127.0.0.1:9092";
 
 /// The default address of the operator's gRPC service.
-pub const OPERATORS: &str = "127.0.0.1:9645";
+pub const DEFAULT_RPC_ADDRESS: &str = "127.0.0.1:9645";
 
 /// The port for inter-broker and operator requests.
 const RPC_PORT: u16 = 9645;
@@ -148,14 +148,14 @@ mod tests {
 
     #[test]
     fn brokers_get_kafkas_port_unless_they_name_one() {
-        let seen = |text| broker(text).unwrap();
-        assert_eq!(seen("kafka-1"), "kafka-1:9092");
-        assert_eq!(seen(" kafka-1:19092"), "kafka-1:19092");
-        assert_eq!(seen("::1"), "[::1]:9092");
-        assert_eq!(seen("[::1]"), "[::1]:9092");
-        assert_eq!(seen("[::1]:1"), "[::1]:1");
-        for wrong in ["", ":9092", "kafka-1:", "kafka-1:99999", "http://kafka-1"] {
-            assert!(broker(wrong).is_err(), "{wrong:?}");
+        let parse = |text| broker(text).unwrap();
+        assert_eq!(parse("kafka-1"), "kafka-1:9092");
+        assert_eq!(parse(" kafka-1:19092"), "kafka-1:19092");
+        assert_eq!(parse("::1"), "[::1]:9092");
+        assert_eq!(parse("[::1]"), "[::1]:9092");
+        assert_eq!(parse("[::1]:1"), "[::1]:1");
+        for invalid in ["", ":9092", "kafka-1:", "kafka-1:99999", "http://kafka-1"] {
+            assert!(broker(invalid).is_err(), "{invalid:?}");
         }
     }
 
@@ -170,24 +170,24 @@ mod tests {
         let name = partition("orders/12").unwrap();
         assert_eq!((name.topic.as_str(), name.partition), ("orders", 12));
         assert_eq!(name.to_string(), "orders/12");
-        for wrong in ["orders", "/0", "orders/", "orders/-1", "orders/x", "a/b/0"] {
-            assert!(partition(wrong).is_err(), "{wrong:?}");
+        for invalid in ["orders", "/0", "orders/", "orders/-1", "orders/x", "a/b/0"] {
+            assert!(partition(invalid).is_err(), "{invalid:?}");
         }
     }
 
     #[test]
     fn times_have_units() {
-        let seen = |text| duration(text).unwrap().as_millis();
-        assert_eq!(seen("500ms"), 500);
-        assert_eq!(seen("1.5s"), 1500);
-        assert_eq!(seen("3"), 3000);
-        assert_eq!(seen("2m"), 120_000);
-        assert_eq!(seen("1m30s"), 90_000);
-        assert_eq!(seen("1d"), 86_400_000);
+        let parse = |text| duration(text).unwrap().as_millis();
+        assert_eq!(parse("500ms"), 500);
+        assert_eq!(parse("1.5s"), 1500);
+        assert_eq!(parse("3"), 3000);
+        assert_eq!(parse("2m"), 120_000);
+        assert_eq!(parse("1m30s"), 90_000);
+        assert_eq!(parse("1d"), 86_400_000);
         for text in [".5m", "30.s", "+30s", "3e1", "3e1s"] {
-            assert_eq!(seen(text), 30_000, "{text}");
+            assert_eq!(parse(text), 30_000, "{text}");
         }
-        for wrong in [
+        for invalid in [
             "",
             "s",
             "0s",
@@ -198,7 +198,7 @@ mod tests {
             "inf",
             "1e300h",
         ] {
-            assert!(duration(wrong).is_err(), "{wrong:?}");
+            assert!(duration(invalid).is_err(), "{invalid:?}");
         }
     }
 
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(size("1GiB"), Ok(1 << 30));
         assert_eq!(size("+1KiB"), Ok(1024));
         assert_eq!(size("1.5 Ki"), Ok(1536));
-        for wrong in [
+        for invalid in [
             "",
             "0",
             "M",
@@ -222,7 +222,7 @@ mod tests {
             "1T",
             "5M",
         ] {
-            assert!(size(wrong).is_err(), "{wrong:?}");
+            assert!(size(invalid).is_err(), "{invalid:?}");
         }
     }
 
@@ -248,9 +248,9 @@ mod tests {
 
     #[test]
     fn settings_are_split_at_the_first_equals_sign() {
-        let seen = |text| key_value(text).unwrap();
-        assert_eq!(seen("a=b=c"), ("a".to_owned(), "b=c".to_owned()));
-        assert_eq!(seen("a="), ("a".to_owned(), String::new()));
+        let parse = |text| key_value(text).unwrap();
+        assert_eq!(parse("a=b=c"), ("a".to_owned(), "b=c".to_owned()));
+        assert_eq!(parse("a="), ("a".to_owned(), String::new()));
         assert!(key_value("retention.ms").is_err());
         assert!(key_value("=1").is_err());
     }

@@ -11,12 +11,12 @@ pub const DELETE: &str = "Delete permanently?";
 ///
 /// # Errors
 /// Returns a usage error otherwise.
-pub fn must_be_able_to_ask(yes: bool, what: &str) -> Result<(), Failure> {
+pub fn require_terminal_or_yes(yes: bool, action: &str) -> Result<(), Failure> {
     if yes || io::stdin().is_terminal() {
         return Ok(());
     }
     let failure = Failure::usage(format!(
-        "{what} requires confirmation, but stdin is not a terminal"
+        "{action} requires confirmation, but stdin is not a terminal"
     ));
     Err(failure.hint("pass --yes to confirm"))
 }
@@ -25,10 +25,10 @@ pub fn must_be_able_to_ask(yes: bool, what: &str) -> Result<(), Failure> {
 ///
 /// # Errors
 /// If the terminal is gone.
-pub fn agreed(stock: &str, question: &str) -> Result<bool, Failure> {
+pub fn prompt(summary: &str, question: &str) -> Result<bool, Failure> {
     let ask = || {
         let mut stderr = io::stderr().lock();
-        write!(stderr, "{stock}{question} [y/N] ")?;
+        write!(stderr, "{summary}{question} [y/N] ")?;
         stderr.flush()?;
         let mut answer = String::new();
         io::stdin().lock().read_line(&mut answer)?;

@@ -7,27 +7,27 @@ use clap::{ArgAction, Args, ValueEnum};
 use logd_client_core::{Client, ClientBuilder, RetryPolicy};
 use tracing::level_filters::LevelFilter;
 
-use crate::access::{self, Access};
+use crate::access::{self, ClientSecurity};
 use crate::args;
 use crate::failure::Failure;
-use crate::output::{Format, LAYOUT, Layout, Out, has_colours};
+use crate::output::{Format, LAYOUT, Layout, OutputWriter, has_colours};
 use crate::profile::S3Profile;
 
 pub const GLOBAL_HEADING: &str = "Global options";
 
 /// The default timeout. It is short because a user is usually waiting.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A broker that takes longer to respond is presumed to hang.
-const ANSWER: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// Records may queue behind many others before they are stored.
-const STORE_TIMEOUT: Duration = Duration::from_secs(120);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What every command understands, before or behind its name.
 #[derive(Debug, Args)]
 #[command(next_help_heading = GLOBAL_HEADING)]
-pub struct Global {
+pub struct GlobalOptions {
     /// Comma-separated bootstrap servers; one reachable broker is enough [default: 127.0.0.1:9092]
     #[arg(
         short = 'b',
@@ -82,9 +82,9 @@ pub struct Context {
     pub zookeeper: Vec<String>,
     /// The S3 endpoints and the access key in the user's profile.
     pub s3: S3Profile,
-    pub access: Access,
-    asked: access::Options,
-    pub out: Out,
+    pub access: ClientSecurity,
+    access_options: access::Options,
+    pub out: OutputWriter,
     /// Whether records are printed as CSV, regardless of the format in `out`.
     pub csv: bool,
     timeout: Option<Duration>,
@@ -92,7 +92,7 @@ pub struct Context {
 
 impl Context {
     /// Also starts the log, which goes to stderr.
-    pub fn new(global: Global) -> Context {
+    pub fn new(global: GlobalOptions) -> Context {
         let level = match (global.quiet, global.verbose) {
             (true, _) => LevelFilter::ERROR,
             (false, 0) => LevelFilter::WARN,
@@ -114,9 +114,9 @@ impl Context {
             rpc: Vec::new(),
             zookeeper: Vec::new(),
             s3: S3Profile::default(),
-            access: Access::default(),
-            asked: global.access,
-            out: Out {
+            access: ClientSecurity::default(),
+            access_options: global.access,
+            out: OutputWriter {
                 format: match global.output {
                     Output::Json => Format::Json,
                     Output::Table | Output::Wide | Output::Csv => Format::Table,
@@ -134,14 +134,14 @@ impl Context {
     /// # Errors
     /// Fails if a named file is missing or invalid.
     pub fn prepare(&mut self) -> Result<(), Failure> {
-        let profile = self.asked.profile()?;
-        self.access = self.asked.open(&profile)?;
-        let from_properties = self.asked.apply_command_config(&mut self.access)?;
+        let profile = self.access_options.profile()?;
+        self.access = self.access_options.load(&profile)?;
+        let from_properties = self.access_options.apply_command_config(&mut self.access)?;
         if self.brokers.is_empty() {
             self.brokers = [profile.brokers, from_properties].concat();
         }
         if self.brokers.is_empty() {
-            self.brokers = vec![args::BROKER.to_owned()];
+            self.brokers = vec![args::DEFAULT_BROKER.to_owned()];
         }
         self.rpc = profile.rpc;
         self.zookeeper = profile.zookeeper;
@@ -151,17 +151,17 @@ impl Context {
 
     /// How long a request may take, including retries.
     pub fn timeout(&self) -> Duration {
-        self.timeout_or(TIMEOUT)
+        self.timeout_or(DEFAULT_TIMEOUT)
     }
 
     /// As [`timeout`](Context::timeout), with another default.
-    pub fn timeout_or(&self, usual: Duration) -> Duration {
-        self.timeout.unwrap_or(usual)
+    pub fn timeout_or(&self, default_timeout: Duration) -> Duration {
+        self.timeout.unwrap_or(default_timeout)
     }
 
     /// The retry policy for produced records.
-    pub fn store_policy(&self) -> RetryPolicy {
-        RetryPolicy::until(self.timeout_or(STORE_TIMEOUT))
+    pub fn delivery_retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::until(self.timeout_or(DELIVERY_TIMEOUT))
     }
 
     /// Connects to a broker. Commands that need none do not call it.
@@ -171,22 +171,23 @@ impl Context {
 
     /// Like [`connect`](Context::connect), with a longer timeout for producing. Brokers may take
     /// longer to store records, and a record that is retried too early may be stored twice.
-    pub async fn connect_to_store(&self) -> Result<Client, Failure> {
-        self.connect_within(self.timeout_or(2 * TIMEOUT)).await
+    pub async fn connect_for_produce(&self) -> Result<Client, Failure> {
+        self.connect_within(self.timeout_or(2 * DEFAULT_TIMEOUT))
+            .await
     }
 
     /// A request gets half of `limit`, which leaves the other half for another broker if the first
     /// one hangs.
     async fn connect_within(&self, limit: Duration) -> Result<Client, Failure> {
-        let answer = self.timeout().min(ANSWER.max(limit / 2));
-        let client = self.builder().request_timeout(answer);
+        let request_timeout = self.timeout().min(REQUEST_TIMEOUT_MIN.max(limit / 2));
+        let client = self.builder().request_timeout(request_timeout);
         let retry = RetryPolicy::until(self.timeout());
         Ok(client.retry(retry).connect().await?)
     }
 
     /// A client for commands that send one request. It sends nothing beforehand and never retries,
     /// so a wrong address fails at once.
-    pub fn for_one_question(&self) -> Client {
+    pub fn single_request_client(&self) -> Client {
         self.builder()
             .retry(RetryPolicy::until(Duration::ZERO))
             .build()

@@ -81,7 +81,7 @@ enum Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    fn only(
+    fn at_most_one(
         user: Option<&'a str>,
         token_file: Option<&'a Path>,
         token_url: Option<&'a str>,
@@ -102,14 +102,14 @@ impl<'a> Source<'a> {
 impl Options {
     /// Reads the files, and asks for the password if no file has it. `None`: neither flags nor profile name credentials.
     pub fn login(&self, profile: &Profile) -> Result<Option<Login>, Failure> {
-        let flags = Source::only(
+        let flags = Source::at_most_one(
             self.user.as_deref(),
             self.token_file.as_deref(),
             self.oauth_token_url.as_deref(),
         )?;
         let source = match flags {
             Some(source) => Some(source),
-            None => Source::only(
+            None => Source::at_most_one(
                 profile.user.as_deref(),
                 profile.token_file.as_deref(),
                 profile.oauth.token_url.as_deref(),
@@ -152,11 +152,11 @@ impl Options {
             (mechanism, _) => mechanism,
         };
         // The profile's password file applies only to the profile's user.
-        let profiles = profile.password_file.as_ref();
-        let profiles = profiles.filter(|_| profile.user.as_deref() == Some(user));
-        let password = || match self.password_file.as_ref().or(profiles) {
+        let profile_file = profile.password_file.as_ref();
+        let profile_file = profile_file.filter(|_| profile.user.as_deref() == Some(user));
+        let password = || match self.password_file.as_ref().or(profile_file) {
             Some(file) => password::from_file(file),
-            None => password::asked(user, "--password-file or LOGCTL_PASSWORD_FILE"),
+            None => password::prompt(user, "--password-file or LOGCTL_PASSWORD_FILE"),
         };
         let scram = || password().map(|password| Login::new(user, password));
         match mechanism {
@@ -227,9 +227,9 @@ mod tests {
     use super::*;
     use crate::profile::OAuthProfile;
 
-    fn refusal(options: &Options, profile: &Profile) -> String {
+    fn error_message(options: &Options, profile: &Profile) -> String {
         match options.login(profile).unwrap_err() {
-            Failure::Told { message, .. } => message,
+            Failure::Reported { message, .. } => message,
             Failure::ClosedPipe => panic!("no message"),
         }
     }
@@ -252,7 +252,7 @@ mod tests {
             password_file: Some(folder.path().join("bobs")),
             ..Options::default()
         };
-        assert!(refusal(&options, &profile).contains("bobs"));
+        assert!(error_message(&options, &profile).contains("bobs"));
     }
 
     #[test]
@@ -266,11 +266,11 @@ mod tests {
             },
             ..Profile::default()
         };
-        assert!(refusal(&Options::default(), &profile).contains("absent"));
+        assert!(error_message(&Options::default(), &profile).contains("absent"));
         let options = Options {
             oauth_token_url: Some("https://other.example/token".to_owned()),
             ..Options::default()
         };
-        assert!(refusal(&options, &profile).contains("needs --oauth-client-id"));
+        assert!(error_message(&options, &profile).contains("needs --oauth-client-id"));
     }
 }

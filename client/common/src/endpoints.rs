@@ -18,19 +18,19 @@ const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 pub async fn broker_configs(kafka: &Client, name: &str) -> Result<Vec<(String, String)>, Failure> {
     let admin = &kafka.admin();
     let brokers = admin.describe_cluster().await?.brokers;
-    let mut questions: FuturesUnordered<_> = brokers
+    let mut requests: FuturesUnordered<_> = brokers
         .iter()
-        .map(|broker| async move { (broker, admin.broker_setting(broker.id, name).await) })
+        .map(|broker| async move { (broker, admin.describe_broker_config(broker.id, name).await) })
         .collect();
     let (mut values, mut failure) = (Vec::new(), None);
     loop {
-        let answer = match values.is_empty() {
-            true => questions.next().await,
-            false => tokio::time::timeout(STRAGGLER_WAIT, questions.next())
+        let response = match values.is_empty() {
+            true => requests.next().await,
+            false => tokio::time::timeout(STRAGGLER_WAIT, requests.next())
                 .await
                 .unwrap_or(None),
         };
-        match answer {
+        match response {
             Some((broker, Ok(config))) => {
                 let value = config.and_then(|config| config.value);
                 let value = value.filter(|value| !value.is_empty());
@@ -48,19 +48,19 @@ pub async fn broker_configs(kafka: &Client, name: &str) -> Result<Vec<(String, S
 
 /// Replaces a wildcard host in a reported address with the host of the broker's Kafka address. A
 /// broker reports a wildcard if it listens on all interfaces and has no advertised address.
-pub fn from_here(told: &str, clients: &str) -> String {
-    let everywhere = told.parse::<SocketAddr>().ok();
-    let everywhere = everywhere.filter(|address| address.ip().is_unspecified());
-    match (everywhere, clients.rsplit_once(':')) {
+pub fn resolve_wildcard(reported: &str, kafka_addr: &str) -> String {
+    let wildcard = reported.parse::<SocketAddr>().ok();
+    let wildcard = wildcard.filter(|address| address.ip().is_unspecified());
+    match (wildcard, kafka_addr.rsplit_once(':')) {
         (Some(address), Some((host, _))) => format!("{host}:{}", address.port()),
-        _ => told.to_owned(),
+        _ => reported.to_owned(),
     }
 }
 
-/// Like [`from_here`], for a URL.
-pub fn url_from_here(url: &str, clients: &str) -> String {
+/// Like [`resolve_wildcard`], for a URL.
+pub fn resolve_url_wildcard(url: &str, kafka_addr: &str) -> String {
     match url.split_once("://") {
-        Some((scheme, address)) => format!("{scheme}://{}", from_here(address, clients)),
+        Some((scheme, address)) => format!("{scheme}://{}", resolve_wildcard(address, kafka_addr)),
         None => url.to_owned(),
     }
 }
@@ -71,9 +71,18 @@ mod tests {
 
     #[test]
     fn an_address_that_means_all_is_replaced_by_one_that_clients_use() {
-        assert_eq!(from_here("0.0.0.0:9645", "kafka-1:9092"), "kafka-1:9645");
-        assert_eq!(from_here("[::]:9645", "[::1]:9092"), "[::1]:9645");
-        assert_eq!(from_here("10.0.0.1:9645", "kafka-1:9092"), "10.0.0.1:9645");
-        assert_eq!(from_here("logd-1:9645", "kafka-1:9092"), "logd-1:9645");
+        assert_eq!(
+            resolve_wildcard("0.0.0.0:9645", "kafka-1:9092"),
+            "kafka-1:9645"
+        );
+        assert_eq!(resolve_wildcard("[::]:9645", "[::1]:9092"), "[::1]:9645");
+        assert_eq!(
+            resolve_wildcard("10.0.0.1:9645", "kafka-1:9092"),
+            "10.0.0.1:9645"
+        );
+        assert_eq!(
+            resolve_wildcard("logd-1:9645", "kafka-1:9092"),
+            "logd-1:9645"
+        );
     }
 }

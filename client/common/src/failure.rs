@@ -52,7 +52,7 @@ impl Exit {
 /// Why a command, or one of its items, failed.
 #[derive(Clone, Debug)]
 pub enum Failure {
-    Told {
+    Reported {
         exit: Exit,
         message: String,
         hint: Option<String>,
@@ -64,7 +64,7 @@ pub enum Failure {
 
 impl Failure {
     pub fn new(exit: Exit, message: impl Into<String>) -> Failure {
-        Failure::Told {
+        Failure::Reported {
             exit,
             message: message.into(),
             hint: None,
@@ -83,20 +83,20 @@ impl Failure {
     /// Sets the suggested remedy. It replaces an earlier hint, because the caller knows more.
     #[must_use]
     pub fn hint(mut self, text: impl Into<String>) -> Failure {
-        if let Failure::Told { hint, .. } = &mut self {
+        if let Failure::Reported { hint, .. } = &mut self {
             *hint = Some(text.into());
         }
         self
     }
 
     /// Whether the failure carries this Kafka error code.
-    pub fn has_code(&self, wanted: ErrorCode) -> bool {
-        matches!(self, Failure::Told { code, .. } if *code == Some(wanted))
+    pub fn has_code(&self, expected: ErrorCode) -> bool {
+        matches!(self, Failure::Reported { code, .. } if *code == Some(expected))
     }
 
     pub fn exit(&self) -> Exit {
         match self {
-            Failure::Told { exit, .. } => *exit,
+            Failure::Reported { exit, .. } => *exit,
             Failure::ClosedPipe => Exit::Done,
         }
     }
@@ -110,27 +110,33 @@ impl Failure {
         }
     }
 
-    fn of(message: String, code: Option<ErrorCode>, request: Option<&RequestError>) -> Failure {
+    fn classify(
+        message: String,
+        code: Option<ErrorCode>,
+        request: Option<&RequestError>,
+    ) -> Failure {
         let unreachable = request.is_some_and(RequestError::is_unreachable);
         let exit = match code {
             _ if unreachable => Exit::Unreachable,
-            Some(code) => exit_of(code),
+            Some(code) => exit_for_code(code),
             None => Exit::Failed,
         };
         // A broker that requires TLS closes a plaintext connection without a response.
-        let hung_up = |why: &String| why.contains(" closed: ");
+        let was_closed = |why: &String| why.contains(" closed: ");
         let hint = match request {
-            Some(RequestError::Closed { .. }) => Some(HUNG_UP),
-            Some(RequestError::NoBroker { tried }) if tried.iter().any(hung_up) => Some(HUNG_UP),
-            Some(RequestError::Tls { source, .. }) => hint_of_tls(source),
-            Some(RequestError::Login { source, .. }) => hint_of_login(source),
+            Some(RequestError::Closed { .. }) => Some(CONNECTION_CLOSED_HINT),
+            Some(RequestError::NoBroker { tried }) if tried.iter().any(was_closed) => {
+                Some(CONNECTION_CLOSED_HINT)
+            }
+            Some(RequestError::Tls { source, .. }) => hint_for_tls_error(source),
+            Some(RequestError::Login { source, .. }) => hint_for_login_error(source),
             Some(RequestError::Timeout { .. }) => Some("increase --timeout to wait longer"),
             Some(_) if unreachable => Some(
                 "check that the broker is running and that --brokers or LOGCTL_BROKERS has its address",
             ),
-            _ => code.and_then(hint_of),
+            _ => code.and_then(hint_for_code),
         };
-        Failure::Told {
+        Failure::Reported {
             exit,
             message,
             hint: hint.map(str::to_owned),
@@ -139,9 +145,9 @@ impl Failure {
     }
 }
 
-const HUNG_UP: &str = "check that this is a Kafka listener; pass --tls if it requires TLS, and --user if it requires SASL";
+const CONNECTION_CLOSED_HINT: &str = "check that this is a Kafka listener; pass --tls if it requires TLS, and --user if it requires SASL";
 
-fn exit_of(code: ErrorCode) -> Exit {
+fn exit_for_code(code: ErrorCode) -> Exit {
     match code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::GroupIdNotFound
@@ -151,7 +157,7 @@ fn exit_of(code: ErrorCode) -> Exit {
     }
 }
 
-fn hint_of(code: ErrorCode) -> Option<&'static str> {
+fn hint_for_code(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::TopicAlreadyExists => "pass --if-not-exists to accept an existing topic",
         ErrorCode::InvalidReplicationFactor => {
@@ -180,7 +186,7 @@ fn hint_of(code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-fn hint_of_tls(error: &TlsError) -> Option<&'static str> {
+fn hint_for_tls_error(error: &TlsError) -> Option<&'static str> {
     Some(match error {
         TlsError::Expected => {
             "set --tls or LOGCTL_TLS to a CA certificate file, or to a directory with certificates for mTLS"
@@ -188,7 +194,7 @@ fn hint_of_tls(error: &TlsError) -> Option<&'static str> {
         TlsError::UnknownAuthority => {
             "--tls must include the certificate (ca.crt) of the CA that issued the broker's certificate"
         }
-        TlsError::OtherName { .. } => {
+        TlsError::HostnameMismatch { .. } => {
             "add subject alternative names to the broker's certificate with `logctl ca issue --name`"
         }
         TlsError::Expired { .. } => "if `logctl ca` issued the certificate, run `logctl ca renew`",
@@ -199,7 +205,7 @@ fn hint_of_tls(error: &TlsError) -> Option<&'static str> {
     })
 }
 
-fn hint_of_login(error: &LoginError) -> Option<&'static str> {
+fn hint_for_login_error(error: &LoginError) -> Option<&'static str> {
     Some(match error {
         LoginError::Refused { .. } => {
             "check --user and --password-file; a user may have SCRAM credentials for only one --mechanism"
@@ -267,7 +273,7 @@ impl From<SettingsError> for Failure {
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Failure {
-        Failure::of(error.to_string(), error.kafka_code(), Some(&error))
+        Failure::classify(error.to_string(), error.kafka_code(), Some(&error))
     }
 }
 
@@ -277,7 +283,7 @@ impl From<MetadataError> for Failure {
             MetadataError::Request(request) => Some(request),
             _ => None,
         };
-        let failure = Failure::of(error.to_string(), error.kafka_code(), request);
+        let failure = Failure::classify(error.to_string(), error.kafka_code(), request);
         match error {
             MetadataError::UnknownPartition { .. } => Failure::not_found(error.to_string())
                 .hint("`logctl topic describe` lists a topic's partitions"),
@@ -291,7 +297,7 @@ impl From<AdminError> for Failure {
         match error {
             AdminError::Request(error) => error.into(),
             AdminError::Metadata(error) => error.into(),
-            _ => Failure::of(error.to_string(), error.kafka_code(), None),
+            _ => Failure::classify(error.to_string(), error.kafka_code(), None),
         }
     }
 }
@@ -301,7 +307,7 @@ impl From<ConsumeError> for Failure {
         match error {
             ConsumeError::Request(error) => error.into(),
             ConsumeError::Metadata(error) => error.into(),
-            _ => Failure::of(error.to_string(), error.kafka_code(), None),
+            _ => Failure::classify(error.to_string(), error.kafka_code(), None),
         }
     }
 }
@@ -310,24 +316,24 @@ impl From<SendError> for Failure {
     fn from(error: SendError) -> Failure {
         match error {
             SendError::Metadata(error) => error.into(),
-            _ => Failure::of(error.to_string(), error.kafka_code(), None),
+            _ => Failure::classify(error.to_string(), error.kafka_code(), None),
         }
     }
 }
 
 /// Combines the results of a command's items into one exit status.
 #[derive(Debug, Default)]
-pub struct Tally {
-    done: usize,
+pub struct ExitSummary {
+    succeeded: usize,
     failed: Vec<Exit>,
 }
 
-impl Tally {
-    pub fn done(&mut self) {
-        self.done += 1;
+impl ExitSummary {
+    pub fn record_success(&mut self) {
+        self.succeeded += 1;
     }
 
-    pub fn failed(&mut self, exit: Exit) {
+    pub fn record_failure(&mut self, exit: Exit) {
         self.failed.push(exit);
     }
 
@@ -336,7 +342,7 @@ impl Tally {
     pub fn exit(&self) -> Exit {
         match self.failed.split_first() {
             None => Exit::Done,
-            Some((first, rest)) if self.done == 0 && rest.iter().all(|exit| exit == first) => {
+            Some((first, rest)) if self.succeeded == 0 && rest.iter().all(|exit| exit == first) => {
                 *first
             }
             Some(_) => Exit::Failed,
@@ -349,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_there_is_told_apart_from_a_refusal() {
+    fn an_unreachable_broker_and_a_rejected_request_have_different_exit_codes() {
         let tried = vec!["a".to_owned()];
         let failure = Failure::from(RequestError::NoBroker { tried });
         assert_eq!(failure.exit(), Exit::Unreachable);
@@ -360,7 +366,7 @@ mod tests {
             message: None,
         });
         assert_eq!(failure.exit(), Exit::Failed);
-        let Failure::Told { message, hint, .. } = failure else {
+        let Failure::Reported { message, hint, .. } = failure else {
             panic!("it is told");
         };
         assert_eq!(message, "topic \"t\": TOPIC_ALREADY_EXISTS (36)");
@@ -368,14 +374,14 @@ mod tests {
     }
 
     #[test]
-    fn several_names_end_with_what_they_have_in_common() {
-        let mut tally = Tally::default();
-        assert_eq!(tally.exit(), Exit::Done);
-        tally.failed(Exit::NotFound);
-        tally.failed(Exit::NotFound);
-        assert_eq!(tally.exit(), Exit::NotFound);
-        tally.done();
-        assert_eq!(tally.exit(), Exit::Failed, "partly failed");
+    fn items_that_all_fail_alike_keep_their_exit_code() {
+        let mut summary = ExitSummary::default();
+        assert_eq!(summary.exit(), Exit::Done);
+        summary.record_failure(Exit::NotFound);
+        summary.record_failure(Exit::NotFound);
+        assert_eq!(summary.exit(), Exit::NotFound);
+        summary.record_success();
+        assert_eq!(summary.exit(), Exit::Failed, "partly failed");
     }
 
     #[test]

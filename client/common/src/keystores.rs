@@ -34,8 +34,8 @@ pub struct Options {
 
 impl Options {
     /// Reads the files. `ca_path` is the value of `--tls`.
-    pub fn open(&self, trusted: Option<&Path>) -> Result<Option<Tls>, Failure> {
-        let Some(trusted) = trusted else {
+    pub fn load(&self, ca_path: Option<&Path>) -> Result<Option<Tls>, Failure> {
+        let Some(ca_path) = ca_path else {
             let files = [
                 &self.keystore,
                 &self.key_password_file,
@@ -54,7 +54,7 @@ impl Options {
         let key_password = password(self.key_password_file.as_deref())?;
         let key_password = key_password.as_ref().map(Secret::expose);
         let tls = Tls::read_with_passwords(
-            trusted,
+            ca_path,
             ca_password.as_ref().map(Secret::expose),
             key_password,
         );

@@ -43,11 +43,11 @@ pub enum Format {
 }
 
 /// A command's result, which can be printed as a table or as JSON.
-pub trait Shown: Serialize {
+pub trait Printable: Serialize {
     fn table(&self) -> String;
 
     /// A word that marks a problem. On a terminal, cells that consist of this word are red.
-    fn alarm(&self) -> Option<&'static str> {
+    fn highlighted_word(&self) -> Option<&'static str> {
         None
     }
 }
@@ -66,26 +66,29 @@ fn red(text: &str) -> String {
 
 /// Colours the cells that equal `word`. Cells are separated by two spaces, and none begins or ends
 /// with a space.
-fn alarmed(table: &str, alarm: &str) -> String {
-    table.replace(&format!("  {alarm}  "), &format!("  {}  ", red(alarm)))
+fn highlight(table: &str, word: &str) -> String {
+    table.replace(&format!("  {word}  "), &format!("  {}  ", red(word)))
 }
 
 /// Prints data to stdout and messages to stderr.
 #[derive(Clone, Copy, Debug)]
-pub struct Out {
+pub struct OutputWriter {
     pub format: Format,
     pub quiet: bool,
 }
 
-impl Out {
+impl OutputWriter {
     /// Prints a result to stdout, in the selected format.
-    pub fn show(self, shown: &impl Shown) -> Result<(), Failure> {
+    pub fn show(self, value: &impl Printable) -> Result<(), Failure> {
         let text = match self.format {
-            Format::Table => match shown.alarm().filter(|_| has_colours(&io::stdout())) {
-                Some(alarm) => alarmed(&shown.table(), alarm),
-                None => shown.table(),
+            Format::Table => match value
+                .highlighted_word()
+                .filter(|_| has_colours(&io::stdout()))
+            {
+                Some(word) => highlight(&value.table(), word),
+                None => value.table(),
             },
-            Format::Json => json(shown)? + "\n",
+            Format::Json => json(value)? + "\n",
         };
         self.data(text.as_bytes())
     }
@@ -101,7 +104,7 @@ impl Out {
     /// A warning on stderr, unless `--quiet` was given.
     pub fn warn(self, text: &str) {
         if !self.quiet {
-            say("warning: ", text);
+            print_to_stderr("warning: ", text);
         }
     }
 
@@ -115,36 +118,36 @@ impl Out {
     /// Prints a note to stderr, unless `--quiet` was given.
     pub fn note(self, text: &str) {
         if !self.quiet {
-            say("", text);
+            print_to_stderr("", text);
         }
     }
 
     /// Prints an error, and returns its exit status.
     pub fn fail(self, failure: &Failure) -> Exit {
-        if let Failure::Told { message, hint, .. } = failure {
+        if let Failure::Reported { message, hint, .. } = failure {
             let error = match has_colours(&io::stderr()) {
                 true => red("error:"),
                 false => "error:".to_owned(),
             };
-            say(&format!("{error} "), message);
+            print_to_stderr(&format!("{error} "), message);
             if let Some(hint) = hint {
-                say("  hint: ", hint);
+                print_to_stderr("  hint: ", hint);
             }
         }
         failure.exit()
     }
 
     /// Whether progress should be shown on stderr.
-    pub fn is_watched(self) -> bool {
+    pub fn shows_progress(self) -> bool {
         !self.quiet && io::stderr().is_terminal()
     }
 }
 
 /// Prints to stderr, and ignores write errors. `prefix` may contain colours. `text` is escaped,
 /// because it may contain untrusted names.
-fn say(head: &str, text: &str) {
+fn print_to_stderr(prefix: &str, text: &str) {
     let lines: Vec<String> = text.split('\n').map(escaped).collect();
-    writeln!(io::stderr(), "{head}{}", lines.join("\n")).ok();
+    writeln!(io::stderr(), "{prefix}{}", lines.join("\n")).ok();
 }
 
 /// A JSON object with these fields of a gRPC message, under their own names.
@@ -192,7 +195,7 @@ impl Table {
     }
 
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        let cells = cells.into_iter().map(|cell| plain(&cell));
+        let cells = cells.into_iter().map(|cell| cell_text(&cell));
         self.rows.push(cells.collect());
     }
 
@@ -234,7 +237,7 @@ impl Table {
 }
 
 /// Names may contain anything: characters that would control the terminal are escaped.
-fn plain(text: &str) -> String {
+fn cell_text(text: &str) -> String {
     match text {
         "" => "-".to_owned(),
         text => escaped(text),
@@ -298,7 +301,7 @@ a-much-longer-name          12  a b
 
     #[test]
     fn a_name_cannot_control_the_terminal() {
-        assert_eq!(plain("\u{1b}[2Jx\ny"), "\\u{1b}[2Jx\\ny");
+        assert_eq!(cell_text("\u{1b}[2Jx\ny"), "\\u{1b}[2Jx\\ny");
     }
 
     #[test]
@@ -316,10 +319,10 @@ a-much-longer-name          12  a b
     }
 
     #[test]
-    fn only_a_whole_cell_is_an_alarm() {
+    fn only_a_whole_cell_is_highlighted() {
         let table = "CHECK  STATE  DETAIL\nbad-t  bad    too bad\n";
         let red = "CHECK  STATE  DETAIL\nbad-t  \u{1b}[1;31mbad\u{1b}[0m    too bad\n";
-        assert_eq!(alarmed(table, "bad"), red);
+        assert_eq!(highlight(table, "bad"), red);
     }
 
     #[test]

@@ -32,13 +32,13 @@ pub fn from_file(path: &Path) -> Result<Vec<u8>, Failure> {
 
 /// Prompts for a password on the terminal, even if stdin is redirected. `alternative` is the option
 /// for scripts.
-pub fn asked(user: &str, alternative: &str) -> Result<Vec<u8>, Failure> {
+pub fn prompt(user: &str, alternative: &str) -> Result<Vec<u8>, Failure> {
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty");
     let terminal = terminal.map_err(|_| {
         let message = format!("there is no terminal to ask for the password of {user:?}");
         Failure::usage(message).hint(format!("provide the password with {alternative}"))
     })?;
-    let typed = silently(terminal, &format!("Password of {}: ", user.escape_debug()));
+    let typed = read_without_echo(terminal, &format!("Password of {}: ", user.escape_debug()));
     let typed = typed.map_err(|error| Failure::io("cannot ask for the password", &error))?;
     let interrupted = || Failure::new(Exit::Interrupted, "interrupted");
     let password = typed.ok_or_else(interrupted)?;
@@ -50,10 +50,10 @@ pub fn asked(user: &str, alternative: &str) -> Result<Vec<u8>, Failure> {
 
 /// Reads one line without echo, or `None` after Ctrl-C. Ctrl-C ends the line instead of the
 /// process, which would leave echo turned off.
-fn silently(mut terminal: File, question: &str) -> io::Result<Option<Vec<u8>>> {
+fn read_without_echo(mut terminal: File, question: &str) -> io::Result<Option<Vec<u8>>> {
     let before = tcgetattr(&terminal)?;
     let interrupt = before.special_codes[SpecialCodeIndex::VINTR];
-    tcsetattr(&terminal, OptionalActions::Flush, &silent(&before))?;
+    tcsetattr(&terminal, OptionalActions::Flush, &without_echo(&before))?;
     let mut line = vec![0; TYPED_BYTES_MAX];
     let typed = write!(terminal, "{question}").and_then(|()| terminal.read(&mut line));
     tcsetattr(&terminal, OptionalActions::Now, &before)?;
@@ -63,13 +63,11 @@ fn silently(mut terminal: File, question: &str) -> io::Result<Option<Vec<u8>>> {
     Ok((end != Some(interrupt)).then_some(line))
 }
 
-fn silent(before: &Termios) -> Termios {
-    let mut silent = before.clone();
-    silent
-        .local_modes
-        .remove(LocalModes::ECHO | LocalModes::ISIG);
-    silent.special_codes[SpecialCodeIndex::VEOL] = before.special_codes[SpecialCodeIndex::VINTR];
-    silent
+fn without_echo(before: &Termios) -> Termios {
+    let mut mode = before.clone();
+    mode.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    mode.special_codes[SpecialCodeIndex::VEOL] = before.special_codes[SpecialCodeIndex::VINTR];
+    mode
 }
 
 #[cfg(test)]

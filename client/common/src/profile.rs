@@ -73,7 +73,7 @@ impl Profile {
                  password_file")
         })?;
         let folder = file.parent().unwrap_or(&home);
-        let found = Profile::find(&text, name).and_then(|found| found.checked(folder, &home));
+        let found = Profile::find(&text, name).and_then(|found| found.resolve(folder, &home));
         found.map_err(|why| Failure::usage(format!("{}: {why}", file.display())))
     }
 
@@ -90,7 +90,7 @@ false => format!("no profile {name:?}; available profiles: {}", known.join(", ")
     }
 
     /// Validates the addresses, adds default ports, and resolves relative paths.
-    fn checked(mut self, folder: &Path, home: &Path) -> Result<Profile, String> {
+    fn resolve(mut self, folder: &Path, home: &Path) -> Result<Profile, String> {
         for broker in &mut self.brokers {
             *broker = args::broker(broker).map_err(|why| format!("brokers: {broker:?}: {why}"))?;
         }
@@ -135,14 +135,14 @@ mod tests {
 
     fn read(text: &str, name: &str) -> Result<Profile, String> {
         let found = Profile::find(text, name)?;
-        found.checked(
+        found.resolve(
             Path::new("/home/ann/.config/logctl"),
             Path::new("/home/ann"),
         )
     }
 
     #[test]
-    fn a_section_says_where_a_cluster_is_and_who_asks() {
+    fn a_section_has_addresses_and_credentials() {
         let production = read(FILE, "production").unwrap();
         assert_eq!(production.brokers, ["kafka-1:9092", "kafka-2:19092"]);
         let (tls, password) = (production.tls.unwrap(), production.password_file.unwrap());
@@ -152,10 +152,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_misspelt_is_told_with_what_there_is() {
-        let said = read(FILE, "prod").unwrap_err();
+    fn errors_list_the_valid_names() {
+        let message = read(FILE, "prod").unwrap_err();
         assert_eq!(
-            said,
+            message,
             "no profile \"prod\"; available profiles: production, test"
         );
         assert!(
@@ -163,9 +163,9 @@ mod tests {
                 .unwrap_err()
                 .contains("the file defines none")
         );
-        let said = read("[a]\nbroker = ['b']", "a").unwrap_err();
-        assert!(said.contains("brokers"), "{said}");
-        let said = read("[a]\nbrokers = ['b:x']", "a").unwrap_err();
-        assert!(said.contains("\"b:x\""), "{said}");
+        let message = read("[a]\nbroker = ['b']", "a").unwrap_err();
+        assert!(message.contains("brokers"), "{message}");
+        let message = read("[a]\nbrokers = ['b:x']", "a").unwrap_err();
+        assert!(message.contains("\"b:x\""), "{message}");
     }
 }

@@ -9,7 +9,7 @@ use logd_client_core::Admin;
 use logd_schemas::{Credentials, Error, RegistrySettings};
 
 use crate::context::Context;
-use crate::endpoints::{broker_configs, url_from_here};
+use crate::endpoints::{broker_configs, resolve_url_wildcard};
 use crate::failure::{Exit, Failure};
 
 /// The config in which a broker reports the URL of its registry port.
@@ -68,8 +68,8 @@ impl RegistryOptions {
         settings.credentials = settings.credentials.or(own_login);
         settings.default_tls.clone_from(&context.access.tls);
         let reported = broker_configs(&context.connect().await?, URL_CONFIG).await?;
-        let needs_privacy = settings.credentials.is_some() && !settings.allow_cleartext;
-        settings.urls = usable_urls(&reported, needs_privacy)?;
+        let needs_encryption = settings.credentials.is_some() && !settings.allow_cleartext;
+        settings.urls = usable_urls(&reported, needs_encryption)?;
         Ok(settings)
     }
 }
@@ -77,7 +77,7 @@ impl RegistryOptions {
 /// Whether the broker reports a schema registry port. False if the request fails.
 pub async fn has_registry_port(admin: &Admin, broker: i32) -> bool {
     let config = admin
-        .broker_setting(broker, URL_CONFIG)
+        .describe_broker_config(broker, URL_CONFIG)
         .await
         .ok()
         .flatten();
@@ -87,32 +87,35 @@ pub async fn has_registry_port(admin: &Admin, broker: i32) -> bool {
 }
 
 /// `reported` has each broker's URL and its Kafka address.
-fn usable_urls(reported: &[(String, String)], needs_privacy: bool) -> Result<Vec<String>, Failure> {
-    let mut obstacle = Failure::new(Exit::Failed, "no broker has a schema registry port").hint(
+fn usable_urls(
+    reported: &[(String, String)],
+    needs_encryption: bool,
+) -> Result<Vec<String>, Failure> {
+    let mut failure = Failure::new(Exit::Failed, "no broker has a schema registry port").hint(
         "set schema_registry.listen on the brokers, run `logctl dev up --schema-registry`, or pass --schema-registry URL",
     );
     let mut urls = Vec::new();
     for (url, kafka) in reported {
-        let url = url_from_here(url, kafka);
+        let url = resolve_url_wildcard(url, kafka);
         let (scheme, address) = url.split_once("://").unwrap_or_default();
         if is_loopback(address) && !is_loopback(kafka) {
             // On this machine, that address may lead to another registry.
             let message =
                 format!("the broker at {kafka} has its schema registry on loopback, at {url}");
-            obstacle = Failure::new(Exit::Failed, message).hint(
+            failure = Failure::new(Exit::Failed, message).hint(
                 "change schema_registry.listen or schema_registry.advertise; on the broker's machine, pass --schema-registry URL",
             );
-        } else if needs_privacy && scheme != "https" && !is_loopback(address) {
+        } else if needs_encryption && scheme != "https" && !is_loopback(address) {
             let message =
                 format!("the schema registry at {url} would get the password or token unencrypted");
-            obstacle = Failure::usage(message)
+            failure = Failure::usage(message)
                 .hint("enable TLS on the brokers, or pass --cleartext-without-tls");
         } else {
             urls.push(url);
         }
     }
     if urls.is_empty() {
-        Err(obstacle)
+        Err(failure)
     } else {
         Ok(urls)
     }
@@ -141,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_login_goes_only_over_tls_or_to_a_local_broker() {
-        for (url, kafka, needs_privacy, expected) in [
+        for (url, kafka, needs_encryption, expected) in [
             ("https://0.0.0.0:8081", "a:9092", true, Ok("https://a:8081")),
             ("http://a:8081", "a:9092", false, Ok("http://a:8081")),
             ("http://a:8081", "a:9092", true, Err(Exit::Usage)),
@@ -153,7 +156,7 @@ mod tests {
             ),
             ("http://127.0.0.1:8081", "a:9092", false, Err(Exit::Failed)),
         ] {
-            let found = usable_urls(&[(url.into(), kafka.into())], needs_privacy);
+            let found = usable_urls(&[(url.into(), kafka.into())], needs_encryption);
             let found = found.as_ref().map(|urls| urls[0].as_str());
             assert_eq!(found.map_err(Failure::exit), expected, "{url}");
         }

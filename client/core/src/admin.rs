@@ -5,8 +5,8 @@
 //! Retriable failures are retried until the client's retry policy gives up.
 
 pub(crate) mod acls;
+pub(crate) mod group_configs;
 pub(crate) mod group_descriptions;
-pub(crate) mod group_settings;
 pub(crate) mod quotas;
 pub(crate) mod share_groups;
 pub(crate) mod topics;
@@ -28,9 +28,9 @@ use logd_proto::messages::{
 };
 use logd_proto::{ErrorCode, message};
 
-use crate::cluster::{BrokerInfo, Cluster, Purpose, TopicInfo, cap, topic_info};
+use crate::cluster::{BrokerInfo, Cluster, Purpose, TopicInfo, max_version, topic_info};
 use crate::error::{AdminError, ConsumeError, MetadataError, RequestError};
-use crate::offsets::{self, OffsetAt, OffsetFound};
+use crate::offsets::{self, ListedOffset, OffsetAt};
 
 /// The admin client for topics, groups, configs, ACLs, users, quotas and transactions. Cheap to clone.
 ///
@@ -47,7 +47,7 @@ pub struct Admin {
 
 /// The cluster's id and brokers.
 #[derive(Clone, Debug)]
-pub struct ClusterInfo {
+pub struct ClusterDescription {
     /// The cluster id.
     pub id: Option<String>,
     /// The brokers in the cluster.
@@ -104,15 +104,17 @@ impl NewTopic {
 
     /// The creation result for an existing topic, if it has the requested partition count and
     /// replication factor.
-    fn made_as(&self, there: &TopicInfo) -> Option<CreatedTopic> {
-        let partitions = i32::try_from(there.partitions.len()).ok()?;
-        let replicas = there.partitions.first()?.replicas.len();
+    fn match_existing(&self, existing: &TopicInfo) -> Option<CreatedTopic> {
+        let partitions = i32::try_from(existing.partitions.len()).ok()?;
+        let replicas = existing.partitions.first()?.replicas.len();
         let replicas = i16::try_from(replicas).ok()?;
-        let is_as_wanted = self.partitions.is_none_or(|wanted| wanted == partitions)
-            && self.replicas.is_none_or(|wanted| wanted == replicas);
-        is_as_wanted.then(|| CreatedTopic {
-            name: there.name.clone(),
-            id: there.id,
+        let is_match = self
+            .partitions
+            .is_none_or(|requested| requested == partitions)
+            && self.replicas.is_none_or(|requested| requested == replicas);
+        is_match.then(|| CreatedTopic {
+            name: existing.name.clone(),
+            id: existing.id,
             partitions,
             replicas,
         })
@@ -154,10 +156,10 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn describe_cluster(&self) -> Result<ClusterInfo, AdminError> {
-        let ask = || async { Ok::<_, AdminError>(self.cluster.metadata(Some(&[])).await?) };
-        let response = self.cluster.retrying(ask).await?;
-        Ok(ClusterInfo {
+    pub async fn describe_cluster(&self) -> Result<ClusterDescription, AdminError> {
+        let attempt = || async { Ok::<_, AdminError>(self.cluster.metadata(Some(&[])).await?) };
+        let response = self.cluster.retrying(attempt).await?;
+        Ok(ClusterDescription {
             id: response.cluster_id.map(|id| id.into_string()),
             brokers: self.cluster.brokers(),
         })
@@ -168,8 +170,8 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds.
     pub async fn list_topics(&self) -> Result<Vec<TopicInfo>, AdminError> {
-        let ask = || async { Ok::<_, AdminError>(self.cluster.metadata(None).await?) };
-        let response = self.cluster.retrying(ask).await?;
+        let attempt = || async { Ok::<_, AdminError>(self.cluster.metadata(None).await?) };
+        let response = self.cluster.retrying(attempt).await?;
         let mut topics: Vec<TopicInfo> = response.topics.iter().map(topic_info).collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
@@ -181,7 +183,7 @@ impl Admin {
     /// Returns [`MetadataError::UnknownTopic`] if the topic does not exist.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicInfo, AdminError> {
         let describe = || async {
-            match self.cluster.topic_now(name).await {
+            match self.cluster.fetch_topic(name).await {
                 // An unknown topic is probably a typo, so it is reported at once instead of
                 // retried.
                 Err(MetadataError::UnknownTopic { topic }) => Ok(Err(topic)),
@@ -225,17 +227,19 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             validate_only: topic.validate_only,
         });
-        let may_be_made = !topic.validate_only && in_doubt.load(Ordering::Relaxed);
-        let response = self.ask_once(&request, cap::NEWEST, in_doubt).await?;
+        let may_exist = !topic.validate_only && in_doubt.load(Ordering::Relaxed);
+        let response = self
+            .send_once(&request, max_version::NEWEST, in_doubt)
+            .await?;
         let subject = format!("topic {:?}", topic.name);
         let Some(result) = response.topics.first() else {
             return Err(AdminError::Missing { subject });
         };
         // An earlier attempt may have created the topic although its response was lost.
-        if may_be_made && result.error_code == ErrorCode::TopicAlreadyExists.code() {
-            let now = self.cluster.topic_now(&topic.name).await?;
-            if let Some(made) = topic.made_as(&now) {
-                return Ok(made);
+        if may_exist && result.error_code == ErrorCode::TopicAlreadyExists.code() {
+            let now = self.cluster.fetch_topic(&topic.name).await?;
+            if let Some(created) = topic.match_existing(&now) {
+                return Ok(created);
             }
         }
         in_doubt.fetch_or(may_be_applied(result.error_code), Ordering::Relaxed);
@@ -261,8 +265,8 @@ impl Admin {
         let delete = || async {
             // An earlier attempt may have deleted the topic although its response was lost.
             let may_be_gone = in_doubt.load(Ordering::Relaxed);
-            let asked = self.ask_once(&request, cap::DELETE_TOPICS, &in_doubt);
-            let response = asked.await?;
+            let pending = self.send_once(&request, max_version::DELETE_TOPICS, &in_doubt);
+            let response = pending.await?;
             let subject = format!("topic {name:?}");
             let Some(result) = response.responses.first() else {
                 return Err(AdminError::Missing { subject });
@@ -283,7 +287,7 @@ impl Admin {
 
     /// Sends a request to any broker. Sets `in_doubt` if the response is lost, because the broker
     /// may have applied it.
-    async fn ask_once<R: RequestResponsePair>(
+    async fn send_once<R: RequestResponsePair>(
         &self,
         request: &R,
         cap: i16,
@@ -292,25 +296,25 @@ impl Admin {
         let connection = self.cluster.any_connection().await?;
         let timeout = self.cluster.settings.request_timeout;
         let sent = connection.start(request, cap, timeout).await?;
-        let answer = sent.wait().await;
-        in_doubt.fetch_or(answer.is_err(), Ordering::Relaxed);
-        answer
+        let response = sent.wait().await;
+        in_doubt.fetch_or(response.is_err(), Ordering::Relaxed);
+        response
     }
 
     /// Looks up the earliest, latest or timestamp offset of each given partition (`ListOffsets`).
     ///
     /// # Errors
     /// Fails if a partition does not exist or has no leader.
-    pub async fn offsets(
+    pub async fn list_offsets(
         &self,
         partitions: &[(String, i32)],
         at: OffsetAt,
-    ) -> Result<Vec<OffsetFound>, ConsumeError> {
-        let wanted: Vec<(String, i32, OffsetAt)> = partitions
+    ) -> Result<Vec<ListedOffset>, ConsumeError> {
+        let queries: Vec<(String, i32, OffsetAt)> = partitions
             .iter()
             .map(|(topic, partition)| (topic.clone(), *partition, at))
             .collect();
-        offsets::look_up(&self.cluster, &wanted, false).await
+        offsets::list_offsets(&self.cluster, &queries, false).await
     }
 
     /// Returns all committed offsets of a group.
@@ -318,18 +322,21 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the group coordinator does not respond or rejects the request.
-    pub async fn group_offsets(&self, id: &str) -> Result<Vec<CommittedOffset>, AdminError> {
-        let found = self.cluster.retrying(|| self.group_offsets_once(id)).await;
+    pub async fn list_group_offsets(&self, id: &str) -> Result<Vec<CommittedOffset>, AdminError> {
+        let found = self
+            .cluster
+            .retrying(|| self.list_group_offsets_once(id))
+            .await;
         Ok(found?.into_iter().map(|(offset, _)| offset).collect())
     }
 
     /// Returns each committed offset with its leader epoch.
-    pub(crate) fn group_offsets_once<'a>(
+    pub(crate) fn list_group_offsets_once<'a>(
         &'a self,
         id: &'a str,
     ) -> BoxFuture<'a, Result<Vec<(CommittedOffset, i32)>, AdminError>> {
         Box::pin(async move {
-            let coordinator = self.cluster.coordinator(id).await?;
+            let coordinator = self.cluster.group_coordinator(id).await?;
             let connection = self
                 .cluster
                 .connection_to(&coordinator, Purpose::General)
@@ -340,7 +347,7 @@ impl Admin {
             });
             let timeout = self.cluster.settings.request_timeout;
             let response = connection
-                .call(&request, cap::OFFSET_FETCH, timeout)
+                .call(&request, max_version::OFFSET_FETCH, timeout)
                 .await?;
             let subject = format!("group {id:?}");
             AdminError::check(&subject, response.error_code, None)?;
@@ -375,10 +382,10 @@ impl Admin {
     /// The timeout for the broker, which is shorter than the client's wait for the response.
     fn timeout_ms(&self) -> i32 {
         let wait = self.cluster.settings.request_timeout;
-        let ours = wait
+        let broker_timeout = wait
             .saturating_sub(Duration::from_millis(500))
             .max(wait / 2);
-        i32::try_from(ours.as_millis()).unwrap_or(i32::MAX)
+        i32::try_from(broker_timeout.as_millis()).unwrap_or(i32::MAX)
     }
 }
 

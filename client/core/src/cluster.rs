@@ -5,7 +5,7 @@
 //! one broker, and a partition's leader epoch decreases only if the cluster's own has.
 
 mod broker;
-mod inquiry;
+mod query;
 mod views;
 
 use std::collections::{BTreeMap, HashMap};
@@ -29,16 +29,16 @@ use tokio::time::Instant;
 
 pub use self::broker::BrokerInfo;
 use self::broker::broker_info;
-use self::inquiry::{Brokers, Inquiry, LateRequest};
-use self::views::View;
-use crate::connection::{Connection, Settings};
+use self::query::{BrokerConnections, LateRequest, MetadataQuery};
+use self::views::MetadataView;
+use crate::connection::{Connection, ConnectionSettings};
 use crate::error::{MetadataError, RequestError};
 use crate::retry::{Retriable, RetryPolicy};
 
 const LOG_TARGET: &str = "logd_client::cluster";
 
 /// The highest versions whose fields we fill, for APIs where the newest would need topic ids.
-pub(crate) mod cap {
+pub(crate) mod max_version {
     /// No restriction.
     pub const NEWEST: i16 = i16::MAX;
     /// Later versions identify topics by ID.
@@ -105,7 +105,7 @@ pub struct PartitionInfo {
     /// The broker ids of the replicas.
     pub replicas: Vec<i32>,
     /// The in-sync replicas (ISR).
-    pub in_sync: Vec<i32>,
+    pub isr: Vec<i32>,
 }
 
 /// The metadata of one topic.
@@ -143,7 +143,7 @@ impl TopicInfo {
     pub(crate) fn leader_of(&self, partition: i32) -> Result<i32, MetadataError> {
         let topic = || self.name.clone();
         match self.partition(partition) {
-            Some(place) => place.leader.ok_or_else(|| MetadataError::NoLeader {
+            Some(metadata) => metadata.leader.ok_or_else(|| MetadataError::NoLeader {
                 topic: topic(),
                 partition,
             }),
@@ -156,7 +156,7 @@ impl TopicInfo {
 }
 
 /// How long a broker may take to connect before another is tried as well.
-const NEXT_AFTER: Duration = Duration::from_secs(1);
+const NEXT_BROKER_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a topic's metadata is cached, as in Kafka's own clients. Partitions may be added
 /// meanwhile.
@@ -171,21 +171,21 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a comparison of brokers holds for requests that a deposed broker would answer without an error.
 const COMPARISON_AGE_MAX: Duration = Duration::from_secs(2);
 
-type Slot = Arc<tokio::sync::Mutex<Dialled>>;
+type ConnectionSlot = Arc<tokio::sync::Mutex<ConnectionState>>;
 
 /// How the last attempt to connect to an address ended.
 #[derive(Debug, Default)]
-enum Dialled {
+enum ConnectionState {
     #[default]
-    Never,
+    NotConnected,
     Open(Arc<Connection>),
     Failed(Instant, RequestError),
 }
 
-impl Dialled {
+impl ConnectionState {
     fn open(&self) -> Option<&Arc<Connection>> {
         match self {
-            Dialled::Open(connection) if !connection.is_closed() => Some(connection),
+            ConnectionState::Open(connection) if !connection.is_closed() => Some(connection),
             _ => None,
         }
     }
@@ -195,11 +195,11 @@ impl Dialled {
 struct State {
     cluster_id: Option<StrBytes>,
     brokers: BTreeMap<i32, MetadataResponseBroker>,
-    topics: BTreeMap<String, Known>,
-    connections: HashMap<(String, Purpose), Slot>,
+    topics: BTreeMap<String, CachedTopic>,
+    connections: HashMap<(String, Purpose), ConnectionSlot>,
     /// The address with the best view in the last comparison, and the time of that.
     preferred: Option<(String, Instant)>,
-    late: HashMap<String, LateRequest>,
+    late_requests: HashMap<String, LateRequest>,
 }
 
 impl State {
@@ -211,7 +211,9 @@ impl State {
 
     /// Whether a request to this broker is still in flight after its caller has timed out.
     fn is_slow(&self, addr: &str) -> bool {
-        self.late.get(addr).is_some_and(LateRequest::is_pending)
+        self.late_requests
+            .get(addr)
+            .is_some_and(LateRequest::is_pending)
             || self
                 .open_connection(addr)
                 .is_some_and(|open| open.is_slow())
@@ -219,10 +221,14 @@ impl State {
 
     /// The cached metadata of a response's topics, as a response. With `changed_after`, only the
     /// topics that changed since.
-    fn known(&self, of: &MetadataResponse, changed_after: Option<Instant>) -> MetadataResponse {
-        let topics = of.topics.iter().filter_map(|topic| {
+    fn cached_response(
+        &self,
+        response: &MetadataResponse,
+        changed_after: Option<Instant>,
+    ) -> MetadataResponse {
+        let topics = response.topics.iter().filter_map(|topic| {
             let known = self.topics.get(topic.name.as_ref()?.as_str())?;
-            (self.cluster_id == of.cluster_id && Some(known.changed) > changed_after)
+            (self.cluster_id == response.cluster_id && Some(known.changed_at) > changed_after)
                 .then(|| topic_message(&known.info))
         });
         message!(MetadataResponse {
@@ -234,14 +240,14 @@ impl State {
 
 /// The cached metadata of a topic.
 #[derive(Debug)]
-struct Known {
+struct CachedTopic {
     info: Arc<TopicInfo>,
     /// When the metadata was received. It tells a waiting caller that another one has refreshed it
     /// meanwhile.
-    since: Instant,
+    fetched_at: Instant,
     /// When `info` last differed from the one before.
-    changed: Instant,
-    renew_at: Instant,
+    changed_at: Instant,
+    refresh_at: Instant,
     /// The wall-clock millisecond in which `renew_at` was last checked.
     checked_ms: Option<i64>,
 }
@@ -250,7 +256,7 @@ struct Known {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     bootstrap: Vec<String>,
-    pub settings: Settings,
+    pub settings: ConnectionSettings,
     pub retry: RetryPolicy,
     pub metadata_age_max: Duration,
     pub unknown_topic_timeout: Duration,
@@ -263,7 +269,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub fn new(
         bootstrap: Vec<String>,
-        settings: Settings,
+        settings: ConnectionSettings,
         retry: RetryPolicy,
         auto_create: bool,
     ) -> Cluster {
@@ -320,7 +326,7 @@ impl Cluster {
         dial(&self.slot(addr, purpose), addr, &self.settings).await
     }
 
-    fn slot(&self, addr: &str, purpose: Purpose) -> Slot {
+    fn slot(&self, addr: &str, purpose: Purpose) -> ConnectionSlot {
         let key = (addr.to_owned(), purpose);
         Arc::clone(self.lock().connections.entry(key).or_default())
     }
@@ -352,7 +358,9 @@ impl Cluster {
             let attempts = addrs
                 .iter()
                 .map(|addr| self.connection_to(addr, Purpose::General));
-            first_of(attempts, NEXT_AFTER).await.map_err(nobody)
+            first_success(attempts, NEXT_BROKER_DELAY)
+                .await
+                .map_err(no_broker_error)
         })
     }
 
@@ -391,32 +399,34 @@ impl Cluster {
     }
 
     /// Sends a request to any broker.
-    pub async fn ask_any<R: RequestResponsePair>(
+    pub async fn call_any<R: RequestResponsePair>(
         &self,
         request: &R,
-        cap: i16,
+        max_version: i16,
     ) -> Result<R::Response, RequestError> {
         let connection = self.any_connection().await?;
         connection
-            .call(request, cap, self.settings.request_timeout)
+            .call(request, max_version, self.settings.request_timeout)
             .await
     }
 
     /// Sends a request that any broker can answer. If one is slow or unreachable, the next is tried
     /// in parallel.
-    async fn ask_whoever<R: RequestResponsePair>(
+    async fn call_first_responding<R: RequestResponsePair>(
         &self,
         request: &R,
-        cap: i16,
+        max_version: i16,
     ) -> Result<(Arc<Connection>, R::Response), RequestError> {
         let addrs = self.addrs();
         let attempts = addrs.iter().map(|addr| async move {
             let connection = self.connection_to(addr, Purpose::General).await?;
             let timeout = self.settings.request_timeout;
-            let response = connection.call(request, cap, timeout).await?;
+            let response = connection.call(request, max_version, timeout).await?;
             Ok((connection, response))
         });
-        first_of(attempts, NEXT_AFTER).await.map_err(nobody)
+        first_success(attempts, NEXT_BROKER_DELAY)
+            .await
+            .map_err(no_broker_error)
     }
 
     /// Asks for the metadata of some topics, or of all.
@@ -433,65 +443,78 @@ impl Cluster {
         request: MetadataRequest,
     ) -> BoxFuture<'_, Result<MetadataResponse, RequestError>> {
         Box::pin(async move {
-            let began = Instant::now();
-            let mut inquiry = self.inquire(request).await?;
+            let started_at = Instant::now();
+            let mut query = self.start_query(request).await?;
             if self.compares_brokers() {
-                inquiry.ask_another().await;
+                query.query_another().await;
             }
-            let mut merged = views::merge(&inquiry.views, views::best(&inquiry.views));
-            let known = self.lock().known(&merged, None);
-            if views::is_disputed(&inquiry.views) || views::is_behind(&merged, &known) {
-                inquiry.ask_all(false).await;
-                merged = views::merge(&inquiry.views, views::best(&inquiry.views));
+            let mut merged = views::merge(&query.views, views::best(&query.views));
+            let known = self.lock().cached_response(&merged, None);
+            if views::is_disputed(&query.views) || views::is_behind(&merged, &known) {
+                query.query_all(false).await;
+                merged = views::merge(&query.views, views::best(&query.views));
             }
-            Ok(self.accept(merged, &inquiry.views, began))
+            Ok(self.store_merged(merged, &query.views, started_at))
         })
     }
 
     /// The merged metadata of all brokers, and the brokers that did not respond.
-    pub fn metadata_of_all<'a>(
+    pub fn metadata_from_all_brokers<'a>(
         &'a self,
         topics: Option<&'a [&'a str]>,
     ) -> BoxFuture<'a, Result<(MetadataResponse, Vec<BrokerInfo>), RequestError>> {
         Box::pin(async move {
-            let began = Instant::now();
-            let mut inquiry = self.inquire(metadata_request(topics, false)).await?;
-            inquiry.ask_all(true).await;
-            let (all, best) = (&inquiry.views, views::best(&inquiry.views));
+            let started_at = Instant::now();
+            let mut query = self.start_query(metadata_request(topics, false)).await?;
+            query.query_all(true).await;
+            let (all, best) = (&query.views, views::best(&query.views));
             let mut merged = views::merge(all, best);
             views::add_all_topics(&mut merged, all, best);
-            Ok((self.accept(merged, all, began), views::unheard(all)))
+            Ok((
+                self.store_merged(merged, all, started_at),
+                views::unresponsive_brokers(all),
+            ))
         })
     }
 
     /// Starts a query, and waits for its first response.
-    async fn inquire(&self, request: MetadataRequest) -> Result<Inquiry<'_>, RequestError> {
-        let began = Instant::now();
-        let (connection, response) = self.ask_whoever(&request, cap::NEWEST).await?;
-        let first = View::new(connection.addr().to_owned(), response);
-        Ok(Inquiry::new(self, request, first, began.elapsed()))
+    async fn start_query(
+        &self,
+        request: MetadataRequest,
+    ) -> Result<MetadataQuery<'_>, RequestError> {
+        let started_at = Instant::now();
+        let (connection, response) = self
+            .call_first_responding(&request, max_version::NEWEST)
+            .await?;
+        let first = MetadataView::new(connection.addr().to_owned(), response);
+        Ok(MetadataQuery::new(
+            self,
+            request,
+            first,
+            started_at.elapsed(),
+        ))
     }
 
     /// Caches the result of a query, but keeps cached partitions whose epochs are higher. Returns
     /// what was cached.
-    fn accept(
+    fn store_merged(
         &self,
         mut merged: MetadataResponse,
-        all: &[View],
-        began: Instant,
+        all: &[MetadataView],
+        started_at: Instant,
     ) -> MetadataResponse {
         let preferred = views::best(all).addr.clone();
         let mut state = self.lock();
-        let mut known = state.known(&merged, None);
+        let mut known = state.cached_response(&merged, None);
         if views::have_epochs_restarted(all, &merged, &known) {
             // Another query may have overtaken this one.
-            known = state.known(&merged, Some(began));
+            known = state.cached_response(&merged, Some(started_at));
         }
         if views::is_behind(&merged, &known) {
             views::take_newer(&mut merged, &known);
         }
         state.preferred = Some((preferred, Instant::now()));
-        self.absorb(&mut state, &merged);
+        self.update_cache(&mut state, &merged);
         merged
     }
 
@@ -517,7 +540,7 @@ impl Cluster {
         let is_old = |name: &&str| {
             let state = self.lock();
             let known = state.topics.get(*name);
-            known.is_some_and(|known| known.since.elapsed() >= age_max)
+            known.is_some_and(|known| known.fetched_at.elapsed() >= age_max)
         };
         let mut old = Vec::from_iter(topics.iter().copied().filter(is_old));
         old.sort_unstable();
@@ -539,7 +562,7 @@ impl Cluster {
         Some(Arc::clone(&self.lock().topics.get(name)?.info))
     }
 
-    fn absorb(&self, state: &mut State, response: &MetadataResponse) {
+    fn update_cache(&self, state: &mut State, response: &MetadataResponse) {
         if state.cluster_id != response.cluster_id {
             state.cluster_id.clone_from(&response.cluster_id);
             state.topics.clear();
@@ -559,11 +582,11 @@ impl Cluster {
                 ErrorCode::None => {
                     let info = Arc::new(topic_info(topic));
                     let same = state.topics.get(name.as_str()).filter(|k| k.info == info);
-                    let known = Known {
-                        changed: same.map_or(now, |same| same.changed),
+                    let known = CachedTopic {
+                        changed_at: same.map_or(now, |same| same.changed_at),
                         info,
-                        since: now,
-                        renew_at: now + self.metadata_age_max,
+                        fetched_at: now,
+                        refresh_at: now + self.metadata_age_max,
                         checked_ms: None,
                     };
                     state.topics.insert(name.to_string(), known);
@@ -580,14 +603,14 @@ impl Cluster {
     }
 
     /// Whether the last metadata has a broker at this address. A deposed coordinator is missing there.
-    pub fn lists(&self, addr: &str) -> bool {
+    pub fn has_broker_at(&self, addr: &str) -> bool {
         let state = self.lock();
         state.brokers.values().any(|b| broker_info(b).addr == addr)
     }
 
     /// A topic, from memory or from a broker; waits for one that is being created.
     pub async fn topic(self: &Arc<Self>, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
-        match self.remembered(name, None) {
+        match self.cached_topic_refreshing(name, None) {
             Some(info) => Ok(info),
             None => self.await_topic(name).await,
         }
@@ -610,17 +633,21 @@ impl Cluster {
     /// Returns a topic from the cache, and refreshes it in the background if it has expired. With
     /// `now_ms`, the age is checked once per millisecond, which saves a producer a clock read for
     /// each record.
-    pub fn remembered(self: &Arc<Self>, name: &str, now_ms: Option<i64>) -> Option<Arc<TopicInfo>> {
+    pub fn cached_topic_refreshing(
+        self: &Arc<Self>,
+        name: &str,
+        now_ms: Option<i64>,
+    ) -> Option<Arc<TopicInfo>> {
         let mut state = self.lock();
         let known = state.topics.get_mut(name)?;
         let is_checked = now_ms.is_some() && known.checked_ms == now_ms;
         known.checked_ms = now_ms;
-        if !is_checked && known.renew_at <= Instant::now() {
+        if !is_checked && known.refresh_at <= Instant::now() {
             // If the refresh fails, it is retried at this time.
-            known.renew_at = Instant::now() + self.settings.request_timeout;
+            known.refresh_at = Instant::now() + self.settings.request_timeout;
             let (cluster, name) = (Arc::clone(self), name.to_owned());
             tokio::spawn(async move {
-                if let Err(error) = cluster.topic_now(&name).await {
+                if let Err(error) = cluster.fetch_topic(&name).await {
                     tracing::debug!(target: LOG_TARGET, %error, "topic metadata is stale");
                 }
             });
@@ -629,22 +656,22 @@ impl Cluster {
     }
 
     /// Fetches a topic's metadata, without waiting for the topic to be created.
-    pub async fn topic_now(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
+    pub async fn fetch_topic(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
         let response = self.metadata(Some(&[name])).await?;
-        topic_of(&response, name)
+        topic_from_response(&response, name)
     }
 
     /// Fetches a topic's metadata, unless a concurrent caller has just done so.
     pub async fn refresh(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
-        let wanted = Instant::now();
+        let requested_at = Instant::now();
         let _one_at_a_time = self.refreshing.lock().await;
         if let Some(known) = self.lock().topics.get(name)
-            && known.since >= wanted
+            && known.fetched_at >= requested_at
         {
             return Ok(Arc::clone(&known.info));
         }
         let request = metadata_request(Some(&[name]), self.auto_create);
-        topic_of(&self.fetch_metadata(request).await?, name)
+        topic_from_response(&self.fetch_metadata(request).await?, name)
     }
 
     /// Who leads a partition, as far as is known.
@@ -654,12 +681,12 @@ impl Cluster {
     }
 
     /// The broker that coordinates a group.
-    pub async fn coordinator(&self, group: &str) -> Result<String, RequestError> {
+    pub async fn group_coordinator(&self, group: &str) -> Result<String, RequestError> {
         self.find_coordinator(group, 0).await
     }
 
     /// The broker that coordinates the transactions of an id.
-    pub async fn coordinator_of_transactions(&self, id: &str) -> Result<String, RequestError> {
+    pub async fn transaction_coordinator(&self, id: &str) -> Result<String, RequestError> {
         self.find_coordinator(id, 1).await
     }
 
@@ -674,17 +701,17 @@ impl Cluster {
                 key_type,
             });
             self.compare_brokers_if_due().await?;
-            let asked = self.ask_whoever(&request, cap::FIND_COORDINATOR);
-            let (connection, response) = asked.await?;
+            let pending = self.call_first_responding(&request, max_version::FIND_COORDINATOR);
+            let (connection, response) = pending.await?;
             match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => Ok(join_host_port(&response.host, response.port)),
-                code => Err(connection.refused("FindCoordinator", code)),
+                code => Err(connection.broker_error("FindCoordinator", code)),
             }
         })
     }
 }
 
-impl Brokers for Cluster {
+impl BrokerConnections for Cluster {
     fn age(&self) -> Duration {
         self.created.elapsed()
     }
@@ -706,13 +733,13 @@ impl Brokers for Cluster {
         let addr = addr.to_owned();
         Box::pin(async move {
             let connection = dial(&slot, &addr, &settings).await.ok()?;
-            let call = connection.call(&*request, cap::NEWEST, settings.request_timeout);
+            let call = connection.call(&*request, max_version::NEWEST, settings.request_timeout);
             call.await.ok()
         })
     }
 
-    fn keep_late(&self, addr: String, request: LateRequest) {
-        let late = &mut self.lock().late;
+    fn keep_late_request(&self, addr: String, request: LateRequest) {
+        let late = &mut self.lock().late_requests;
         late.retain(|_, request| request.is_pending());
         // The older request ends first, and so lets the broker be asked again.
         late.entry(addr).or_insert(request);
@@ -721,28 +748,28 @@ impl Brokers for Cluster {
 
 /// The slot's connection, which is opened if need be.
 async fn dial(
-    slot: &Slot,
+    slot: &ConnectionSlot,
     addr: &str,
-    settings: &Settings,
+    settings: &ConnectionSettings,
 ) -> Result<Arc<Connection>, RequestError> {
-    let asked = Instant::now();
+    let requested_at = Instant::now();
     let mut slot = slot.lock().await;
     if let Some(open) = slot.open() {
         return Ok(Arc::clone(open));
     }
-    if let Dialled::Failed(at, error) = &*slot
-        && *at >= asked
+    if let ConnectionState::Failed(at, error) = &*slot
+        && *at >= requested_at
     {
         return Err(error.clone());
     }
     match Connection::open(addr, settings).await {
         Ok(opened) => {
             let opened = Arc::new(opened);
-            *slot = Dialled::Open(Arc::clone(&opened));
+            *slot = ConnectionState::Open(Arc::clone(&opened));
             Ok(opened)
         }
         Err(error) => {
-            *slot = Dialled::Failed(Instant::now(), error.clone());
+            *slot = ConnectionState::Failed(Instant::now(), error.clone());
             Err(error)
         }
     }
@@ -761,7 +788,7 @@ fn metadata_request(topics: Option<&[&str]>, create: bool) -> MetadataRequest {
 }
 
 /// The error to report when every address has failed.
-fn nobody(mut failed: Vec<RequestError>) -> RequestError {
+fn no_broker_error(mut failed: Vec<RequestError>) -> RequestError {
     // If no error is retriable, the first one is returned unchanged.
     if failed.iter().all(|error| !error.is_retriable()) {
         failed.truncate(1);
@@ -779,22 +806,22 @@ fn nobody(mut failed: Vec<RequestError>) -> RequestError {
 /// Returns the first attempt that succeeds, or all errors in the order of failure. The next attempt
 /// starts when one has failed or after `stagger`, because a broker that hangs accepts connections
 /// and never responds.
-async fn first_of<T, E, F>(
+async fn first_success<T, E, F>(
     attempts: impl ExactSizeIterator<Item = F>,
-    patience: Duration,
+    stagger: Duration,
 ) -> Result<T, Vec<E>>
 where
     F: Future<Output = Result<T, E>>,
 {
-    let (mut waiting, mut begun, mut failed) = (attempts, Vec::new(), Vec::new());
+    let (mut waiting, mut running, mut failed) = (attempts, Vec::new(), Vec::new());
     loop {
         match waiting.next() {
-            Some(next) => begun.push(Box::pin(next)),
-            None if begun.is_empty() => return Err(failed),
+            Some(next) => running.push(Box::pin(next)),
+            None if running.is_empty() => return Err(failed),
             None => {}
         }
         let ended = poll_fn(|context| {
-            let ended = begun.iter_mut().enumerate().find_map(|(at, attempt)| {
+            let ended = running.iter_mut().enumerate().find_map(|(at, attempt)| {
                 match attempt.as_mut().poll(context) {
                     Poll::Ready(result) => Some((at, result)),
                     Poll::Pending => None,
@@ -804,18 +831,21 @@ where
         });
         tokio::select! {
             (at, result) = ended => {
-                drop(begun.swap_remove(at));
+                drop(running.swap_remove(at));
                 match result {
                     Ok(value) => return Ok(value),
                     Err(error) => failed.push(error),
                 }
             }
-            () = tokio::time::sleep(patience), if waiting.len() > 0 => {}
+            () = tokio::time::sleep(stagger), if waiting.len() > 0 => {}
         }
     }
 }
 
-fn topic_of(response: &MetadataResponse, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
+fn topic_from_response(
+    response: &MetadataResponse,
+    name: &str,
+) -> Result<Arc<TopicInfo>, MetadataError> {
     let mut topics = response.topics.iter();
     let topic = name.to_owned();
     let Some(found) = topics.find(|t| t.name.as_ref().is_some_and(|n| n.as_str() == name)) else {
@@ -838,7 +868,7 @@ pub(crate) fn topic_info(topic: &MetadataResponseTopic) -> TopicInfo {
         leader: (partition.leader_id >= 0).then_some(partition.leader_id),
         leader_epoch: partition.leader_epoch,
         replicas: partition.replica_nodes.clone(),
-        in_sync: partition.isr_nodes.clone(),
+        isr: partition.isr_nodes.clone(),
     });
     let mut partitions: Vec<PartitionInfo> = partitions.collect();
     partitions.sort_by_key(|partition| partition.index);
@@ -862,7 +892,7 @@ fn topic_message(topic: &TopicInfo) -> MetadataResponseTopic {
             leader_id: partition.leader.unwrap_or(-1),
             leader_epoch: partition.leader_epoch,
             replica_nodes: partition.replicas.clone(),
-            isr_nodes: partition.in_sync.clone(),
+            isr_nodes: partition.isr.clone(),
         })
     });
     message!(MetadataResponseTopic {
@@ -878,7 +908,7 @@ mod tests {
     use super::*;
 
     fn cluster() -> Cluster {
-        let settings = Settings {
+        let settings = ConnectionSettings {
             client_id: "test".into(),
             connect_timeout: Duration::from_secs(60),
             request_timeout: Duration::from_millis(100),
@@ -890,7 +920,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_hangs_holds_nobody_up_and_everybody_who_failed_is_told() {
+    async fn a_hanging_attempt_delays_no_other_and_all_errors_are_returned() {
         let attempt = |n: u32| async move {
             match n {
                 0 => std::future::pending().await,
@@ -898,15 +928,15 @@ mod tests {
                 n => Ok(n),
             }
         };
-        let found = first_of([0, 1, 2].into_iter().map(attempt), Duration::ZERO);
+        let found = first_success([0, 1, 2].into_iter().map(attempt), Duration::ZERO);
         assert_eq!(found.await, Ok(2));
-        let patience = Duration::from_secs(600);
-        let none = first_of([1, 1].into_iter().map(attempt), patience);
+        let stagger = Duration::from_secs(600);
+        let none = first_success([1, 1].into_iter().map(attempt), stagger);
         assert_eq!(none.await, Err(vec!["refused"; 2]));
     }
 
     #[tokio::test]
-    async fn those_who_wait_for_an_address_that_hangs_fail_with_who_dials_it() {
+    async fn callers_that_wait_for_a_hanging_address_share_one_attempt() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         let cluster = cluster();
@@ -919,7 +949,7 @@ mod tests {
     }
 
     #[test]
-    fn what_led_to_an_address_of_the_past_is_forgotten() {
+    fn connections_to_former_addresses_are_dropped() {
         let cluster = cluster();
         for addr in ["old:1", "new:2"] {
             let key = (addr.to_owned(), Purpose::General);
@@ -933,7 +963,7 @@ mod tests {
             brokers: vec![broker]
         });
         let mut state = cluster.lock();
-        cluster.absorb(&mut state, &response);
+        cluster.update_cache(&mut state, &response);
         let mut kept = state.connections.keys().map(|(addr, _)| addr.as_str());
         assert_eq!((kept.next(), kept.next()), (Some("new:2"), None));
     }

@@ -19,15 +19,15 @@ use tokio::task::AbortHandle;
 use crate::dialer::Dialer;
 use crate::error::{LoginError, RequestError};
 use crate::link::Link;
-pub(crate) use crate::link::Reply;
-use crate::login::{Login, Session};
+pub(crate) use crate::link::PendingResponse;
+use crate::login::{Login, SaslSession};
 use crate::tls::{self, Tls};
 
 const LOG_TARGET: &str = "logd_client::connection";
 
 /// What every connection of a client has in common.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
+pub(crate) struct ConnectionSettings {
     pub client_id: Arc<str>,
     pub connect_timeout: Duration,
     pub request_timeout: Duration,
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     link: Arc<Link>,
     /// The versions that the broker advertises, by API key.
     versions: HashMap<i16, RangeInclusive<i16>>,
-    renewing: Option<AbortHandle>,
+    reauthentication: Option<AbortHandle>,
 }
 
 impl Connection {
@@ -52,25 +52,31 @@ impl Connection {
     /// Fails if no Kafka broker listens at `addr`, or if authentication fails.
     pub fn open<'a>(
         addr: &'a str,
-        settings: &'a Settings,
+        settings: &'a ConnectionSettings,
     ) -> BoxFuture<'a, Result<Connection, RequestError>> {
         Box::pin(async move {
             let Some(login) = &settings.login else {
-                return Connection::begin(addr, settings).await;
+                return Connection::open_unauthenticated(addr, settings).await;
             };
-            let refused =
-                match Connection::enter(addr, settings, login, login.mechanism_first()).await {
-                    Err(RequestError::Login { addr, source }) => (addr, source),
-                    done => return done,
-                };
+            let refused = match Connection::open_authenticated(
+                addr,
+                settings,
+                login,
+                login.initial_mechanism(),
+            )
+            .await
+            {
+                Err(RequestError::Login { addr, source }) => (addr, source),
+                done => return done,
+            };
             // A broker that lacks the requested mechanism lists the ones it has, and closes the
             // connection.
             let offered = match &refused.1 {
-                LoginError::NotOffered { offered, .. } => login.mechanism_among(offered),
+                LoginError::NotOffered { offered, .. } => login.select_mechanism(offered),
                 _ => None,
             };
             match offered {
-                Some(other) => Connection::enter(addr, settings, login, other).await,
+                Some(other) => Connection::open_authenticated(addr, settings, login, other).await,
                 None => Err(RequestError::Login {
                     addr: refused.0,
                     source: refused.1,
@@ -79,7 +85,10 @@ impl Connection {
         })
     }
 
-    async fn begin(addr: &str, settings: &Settings) -> Result<Connection, RequestError> {
+    async fn open_unauthenticated(
+        addr: &str,
+        settings: &ConnectionSettings,
+    ) -> Result<Connection, RequestError> {
         let stream = match &settings.dialer {
             Some(dialer) => tls::open_in_process(addr, dialer, settings.connect_timeout).await?,
             None => tls::open(addr, settings.tls.as_ref(), settings.connect_timeout).await?,
@@ -89,16 +98,16 @@ impl Connection {
         let mut connection = Connection {
             link: Arc::new(link),
             versions: HashMap::new(),
-            renewing: None,
+            reauthentication: None,
         };
         connection.versions = connection.negotiate(settings.request_timeout).await?;
         tracing::debug!(target: LOG_TARGET, addr = %connection.link.addr, "connected");
         Ok(connection)
     }
 
-    async fn enter(
+    async fn open_authenticated(
         addr: &str,
-        settings: &Settings,
+        settings: &ConnectionSettings,
         login: &Login,
         mechanism: Mechanism,
     ) -> Result<Connection, RequestError> {
@@ -109,17 +118,17 @@ impl Connection {
             addr: addr.into(),
             source,
         })?;
-        let mut connection = Connection::begin(addr, settings).await?;
-        let session = Session {
+        let mut connection = Connection::open_unauthenticated(addr, settings).await?;
+        let session = SaslSession {
             link: Arc::clone(&connection.link),
             login: login.clone(),
             mechanism,
             encrypted,
             timeout: settings.request_timeout,
         };
-        if let Some(lifetime) = session.begin(&connection.versions, cleartext).await? {
-            let renewing = tokio::spawn(session.renew(lifetime));
-            connection.renewing = Some(renewing.abort_handle());
+        if let Some(lifetime) = session.start(&connection.versions, cleartext).await? {
+            let reauthentication = tokio::spawn(session.reauthenticate_periodically(lifetime));
+            connection.reauthentication = Some(reauthentication.abort_handle());
         }
         Ok(connection)
     }
@@ -137,10 +146,14 @@ impl Connection {
     }
 
     /// The level of a feature on which the cluster has agreed; 0 if it does not know the feature.
-    pub async fn feature(&self, name: &str, timeout: Duration) -> Result<i16, RequestError> {
-        let response = self.call(&who_asks(), 3, timeout).await?;
-        let agreed = response.finalized_features;
-        let level = agreed.iter().find(|feature| *feature.name == *name);
+    pub async fn finalized_feature_level(
+        &self,
+        name: &str,
+        timeout: Duration,
+    ) -> Result<i16, RequestError> {
+        let response = self.call(&api_versions_request(), 3, timeout).await?;
+        let finalized = response.finalized_features;
+        let level = finalized.iter().find(|feature| *feature.name == *name);
         Ok(level.map_or(0, |feature| feature.max_version_level))
     }
 
@@ -150,13 +163,13 @@ impl Connection {
         &self,
         timeout: Duration,
     ) -> Result<HashMap<i16, RangeInclusive<i16>>, RequestError> {
-        let request = who_asks();
+        let request = api_versions_request();
         // Version 3 is what every broker since Kafka 2.4 answers; later ones add what we do not use.
         for version in [3, 0] {
             let reply = self.link.start(&request, version, timeout).await?;
             let response = match reply.wait().await {
                 Err(RequestError::Malformed { .. }) if version != 0 => continue,
-                answer => answer?,
+                result => result?,
             };
             match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => {
@@ -166,7 +179,7 @@ impl Connection {
                         .collect());
                 }
                 ErrorCode::UnsupportedVersion if version != 0 => {}
-                code => return Err(self.refused("ApiVersions", code)),
+                code => return Err(self.broker_error("ApiVersions", code)),
             }
         }
         Err(self.unsupported("ApiVersions"))
@@ -179,11 +192,11 @@ impl Connection {
     }
 
     /// The highest version of an API that both sides support, up to `max_version`.
-    pub fn version(&self, api: ApiKey, cap: i16) -> Result<i16, RequestError> {
+    pub fn version(&self, api: ApiKey, max_version: i16) -> Result<i16, RequestError> {
         let announced = self.versions.get(&api.code());
         let ours = api.versions();
         let highest_common = announced.and_then(|theirs| {
-            let version = cap.min(*theirs.end()).min(*ours.end());
+            let version = max_version.min(*theirs.end()).min(*ours.end());
             (theirs.contains(&version) && ours.contains(&version)).then_some(version)
         });
         highest_common.ok_or_else(|| self.unsupported(api.name()))
@@ -193,10 +206,13 @@ impl Connection {
     pub async fn call<R: RequestResponsePair>(
         &self,
         request: &R,
-        cap: i16,
+        max_version: i16,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
-        self.start(request, cap, timeout).await?.wait().await
+        self.start(request, max_version, timeout)
+            .await?
+            .wait()
+            .await
     }
 
     /// Like [`call`](Connection::call), for an API that is no [`ApiKey`]. `None` if the broker lacks it.
@@ -225,13 +241,13 @@ impl Connection {
     pub async fn start<R: RequestResponsePair>(
         &self,
         request: &R,
-        cap: i16,
+        max_version: i16,
         timeout: Duration,
-    ) -> Result<Reply<R>, RequestError> {
+    ) -> Result<PendingResponse<R>, RequestError> {
         let Some(api) = ApiKey::from_code(R::API_KEY.value()) else {
             return Err(self.unsupported(R::NAME));
         };
-        let version = self.version(api, cap)?;
+        let version = self.version(api, max_version)?;
         self.link.start(request, version, timeout).await
     }
 
@@ -239,17 +255,17 @@ impl Connection {
     pub async fn start_produce(
         &self,
         request: &logd_proto::produce::ProduceRequest,
-        cap: i16,
+        max_version: i16,
         timeout: Duration,
-    ) -> Result<Reply<logd_proto::messages::ProduceRequest>, RequestError> {
-        let version = self.version(ApiKey::Produce, cap)?;
+    ) -> Result<PendingResponse<logd_proto::messages::ProduceRequest>, RequestError> {
+        let version = self.version(ApiKey::Produce, max_version)?;
         let encode = logd_proto::api::encode_produce_request;
         self.link
             .start_with(encode, request, version, timeout)
             .await
     }
 
-    pub fn refused(&self, api: &'static str, code: ErrorCode) -> RequestError {
+    pub fn broker_error(&self, api: &'static str, code: ErrorCode) -> RequestError {
         let addr = Arc::clone(&self.link.addr);
         RequestError::Refused { addr, api, code }
     }
@@ -264,13 +280,13 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.link.close("closed by this client");
         self.link.stop();
-        if let Some(renewing) = &self.renewing {
-            renewing.abort();
+        if let Some(reauthentication) = &self.reauthentication {
+            reauthentication.abort();
         }
     }
 }
 
-fn who_asks() -> ApiVersionsRequest {
+fn api_versions_request() -> ApiVersionsRequest {
     message!(ApiVersionsRequest {
         client_software_name: "logd-client".into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),
@@ -283,8 +299,8 @@ mod tests {
     use tokio::io::AsyncWriteExt;
     use tokio::net::{TcpListener, TcpSocket};
 
-    fn settings() -> Settings {
-        Settings {
+    fn settings() -> ConnectionSettings {
+        ConnectionSettings {
             client_id: "test".into(),
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_millis(300),
@@ -295,7 +311,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_listening_is_told_with_the_address() {
+    async fn a_refused_connection_is_reported_with_the_address() {
         // The socket is bound, which reserves the port, but does not listen.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();

@@ -75,7 +75,7 @@ impl RequestError {
             | RequestError::Timeout { .. } => true,
             RequestError::Refused { code, .. } => code.is_retriable(),
             // A proxy whose broker is still starting also closes the connection.
-            RequestError::Tls { source, .. } => *source == TlsError::HungUp,
+            RequestError::Tls { source, .. } => *source == TlsError::ConnectionClosed,
             RequestError::Login { source, .. } => matches!(source, LoginError::TokenUnavailable(_)),
             _ => false,
         }
@@ -113,20 +113,20 @@ pub enum TlsError {
     #[error(
         "the listener does not use TLS: connect to a TLS listener, or disable TLS in the client"
     )]
-    NotSpoken,
+    NotTls,
     /// The broker closed the connection at the start of the handshake.
     #[error("the broker closed the connection; the listener may not use TLS")]
-    HungUp,
+    ConnectionClosed,
     /// The host is not a valid TLS server name.
     #[error("{0:?} is not a valid TLS server name")]
-    NoName(String),
+    InvalidServerName(String),
     /// Hostname verification failed: the certificate is for other hosts.
     #[error(
         "the broker's certificate names {}, not {host}: connect by one of its subject alternative names, or \
          reissue it for {host}",
         if names.is_empty() { "no host".to_owned() } else { names.join(", ") }
     )]
-    OtherName { host: String, names: Vec<String> },
+    HostnameMismatch { host: String, names: Vec<String> },
     /// The certificate was not issued by a trusted certificate authority (CA).
     #[error(
         "the broker's certificate is not signed by a trusted certificate authority (CA), or an intermediate \
@@ -144,7 +144,7 @@ pub enum TlsError {
     Version1,
     /// The broker presented a self-signed CA certificate as its server certificate.
     #[error("the broker's certificate {}", Rejection::MarkedAsCa)]
-    AuthorityItself,
+    CaCertificate,
     /// The broker rejected the client during the handshake.
     #[error("the broker rejected the client: {0}")]
     Refused(String),
@@ -168,7 +168,7 @@ pub enum LoginError {
     /// The user is unknown or the password is wrong. Brokers do not reveal which.
     #[error(
         "wrong user name or password for {user:?} with {mechanism}{}",
-        message.as_deref().map(|said| format!(" ({said})")).unwrap_or_default()
+        message.as_deref().map(|text| format!(" ({text})")).unwrap_or_default()
     )]
     Refused {
         user: String,
@@ -178,23 +178,23 @@ pub enum LoginError {
     },
     /// The broker does not offer the requested SASL mechanism.
     #[error(
-        "the broker does not offer {wanted}; it offers {}",
+        "the broker does not offer {requested}; it offers {}",
         if offered.is_empty() { "nothing".to_owned() } else { offered.join(", ") }
     )]
     NotOffered {
-        wanted: &'static str,
+        requested: &'static str,
         offered: Vec<String>,
     },
     /// The listener does not use SASL.
     #[error("the listener does not use SASL: connect to a SASL listener, or omit the user")]
-    NotWanted,
+    SaslNotEnabled,
     /// The SCRAM exchange failed: the server did not prove that it has the user's credentials, so it may be an
     /// impostor.
     #[error("{0}")]
     Scram(ScramError),
     /// A local failure.
     #[error("{0}")]
-    Here(&'static str),
+    Local(&'static str),
     /// The secret was not sent, because the connection is unencrypted. See [`crate::Login::cleartext_without_tls`].
     #[error("{mechanism} sends the secret itself, so it needs TLS unless cleartext is allowed")]
     TlsRequired { mechanism: &'static str },
@@ -216,9 +216,9 @@ impl LoginError {
                 Some(ErrorCode::SaslAuthenticationFailed)
             }
             LoginError::NotOffered { .. } => Some(ErrorCode::UnsupportedSaslMechanism),
-            LoginError::NotWanted => Some(ErrorCode::IllegalSaslState),
+            LoginError::SaslNotEnabled => Some(ErrorCode::IllegalSaslState),
             LoginError::Scram(_)
-            | LoginError::Here(_)
+            | LoginError::Local(_)
             | LoginError::TlsRequired { .. }
             | LoginError::TokenUnavailable(_)
             | LoginError::TokenDenied(_) => None,
@@ -238,7 +238,7 @@ pub enum TlsFileError {
     },
     /// The file's contents are invalid.
     #[error("{}: {source}", path.display())]
-    In {
+    InvalidFile {
         path: PathBuf,
         source: Box<TlsFileError>,
     },
@@ -254,8 +254,8 @@ pub enum TlsFileError {
 }
 
 impl TlsFileError {
-    pub(crate) fn of(self, path: &Path) -> TlsFileError {
-        TlsFileError::In {
+    pub(crate) fn in_file(self, path: &Path) -> TlsFileError {
+        TlsFileError::InvalidFile {
             path: path.to_owned(),
             source: Box::new(self),
         }
@@ -461,7 +461,7 @@ pub enum DeliveryError {
     },
     /// An earlier batch for the partition failed, and this one cannot be sent again safely.
     #[error("{topic}/{partition}: abandoned because an earlier batch failed: {cause}")]
-    Behind {
+    EarlierBatchFailed {
         topic: Arc<str>,
         partition: i32,
         cause: Arc<str>,
@@ -489,7 +489,7 @@ impl DeliveryError {
     pub fn is_retriable(&self) -> bool {
         match self {
             DeliveryError::Refused { code, .. } => code.is_retriable(),
-            DeliveryError::Expired { .. } | DeliveryError::Behind { .. } => true,
+            DeliveryError::Expired { .. } | DeliveryError::EarlierBatchFailed { .. } => true,
             DeliveryError::NoProducerId(error) => error.is_retriable(),
             DeliveryError::Aborted | DeliveryError::NoOffsets => true,
             DeliveryError::Encode(_) | DeliveryError::Closed => false,

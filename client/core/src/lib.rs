@@ -24,8 +24,8 @@ mod cluster;
 mod retry;
 
 mod admin;
+mod broker_configs;
 mod offsets;
-mod settings;
 
 mod buffer_pool;
 mod record;
@@ -39,13 +39,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use admin::acls::{Acl, Operation, ResourceKind};
+pub use admin::group_configs::GroupConfigEntry;
 pub use admin::group_descriptions::{GroupDescription, GroupListing, GroupMember, GroupType};
-pub use admin::group_settings::GroupSetting;
 pub use admin::quotas::{ParseQuotaRateError, Quota, QuotaRate};
-pub use admin::topics::{DeletedRecords, ReplicaSize, ReplicaSizes, TopicSetting};
+pub use admin::topics::{DeletedRecords, ReplicaSize, ReplicaSizes, TopicConfigEntry};
 pub use admin::transactions::{TransactionDescription, TransactionListing};
 pub use admin::users::UserListing;
-pub use admin::{Admin, ClusterInfo, CommittedOffset, CreatedTopic, NewTopic};
+pub use admin::{Admin, ClusterDescription, CommittedOffset, CreatedTopic, NewTopic};
+pub use broker_configs::{BrokerConfigEntry, ConfigSource, ConfigUpdateMode};
 pub use cluster::{BrokerInfo, PartitionInfo, TopicInfo};
 pub use consumer::ack::{
     AckConsumer, AckConsumerBuilder, Message, PartitionStream, PartitionStreams,
@@ -59,17 +60,18 @@ pub use logd_proto::ErrorCode;
 pub use logd_proto::record_batch::Compression;
 pub use logd_proto::scram::Mechanism;
 pub use login::Login;
-pub use offsets::{OffsetAt, OffsetFound};
+pub use offsets::{ListedOffset, OffsetAt};
 pub use processor::{Batch, BatchOutcome, Processor};
-pub use producer::{Acks, Closed, Delivery, KeyHash, Producer, ProducerBuilder, RecordMetadata};
+pub use producer::{
+    Acks, CloseSummary, Delivery, KeyHash, Producer, ProducerBuilder, RecordMetadata,
+};
 pub use producer::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
 pub use record::{ConsumedRecord, Record, RecordHeader};
 pub use retry::RetryPolicy;
-pub use settings::{BrokerSetting, SettingApplies, SettingSource};
 pub use tls::Tls;
 
 use cluster::Cluster;
-use connection::Settings;
+use connection::ConnectionSettings;
 use error::RequestError;
 use retry::bounded;
 
@@ -182,7 +184,7 @@ impl ClientBuilder {
     /// Builds a client that connects on its first request. This saves round trips in a program that only reads
     /// metadata.
     pub fn build(self) -> Client {
-        let settings = Settings {
+        let settings = ConnectionSettings {
             client_id: self.client_id.into(),
             connect_timeout: bounded(self.connect_timeout),
             request_timeout: bounded(self.request_timeout),
@@ -259,8 +261,8 @@ mod tests {
 
     #[test]
     fn a_broker_that_hangs_leaves_time_to_ask_another_one() {
-        let usual = Client::builder(["b:9092"]);
-        assert!(usual.retry.give_up_after >= 2 * usual.request_timeout);
+        let builder = Client::builder(["b:9092"]);
+        assert!(builder.retry.give_up_after >= 2 * builder.request_timeout);
     }
 
     #[test]

@@ -50,7 +50,7 @@ const SPARE_FRAME_BYTES_MAX: usize = 32 << 20;
 
 /// How long the reader may go on after a write has failed, to receive a TLS alert or a last
 /// response.
-const LAST_WORDS: Duration = Duration::from_millis(50);
+const READ_GRACE_PERIOD: Duration = Duration::from_millis(50);
 
 /// Makes a frame from a request, its version, its correlation id and the client id.
 type Encoder<B> = fn(&B, i16, i32, Option<&str>) -> Result<EncodedFrame, EncodeError>;
@@ -62,102 +62,104 @@ pub(crate) struct Link {
     client_id: Arc<str>,
     next_correlation: AtomicI32,
     outbox: mpsc::Sender<Vec<Bytes>>,
-    shared: Arc<Shared>,
+    shared: Arc<LinkState>,
     /// Requests take this lock shared, and authentication takes it exclusively.
-    turn: RwLock<()>,
+    request_lock: RwLock<()>,
     tasks: [AbortHandle; 2],
 }
 
 #[derive(Debug)]
-struct Shared {
+struct LinkState {
     addr: Arc<str>,
     /// Whether this client uses SASL. A broker that requires it otherwise closes the connection
     /// without a response.
-    logs_in: bool,
-    waiting: Mutex<Waiting>,
+    uses_sasl: bool,
+    in_flight: Mutex<InFlightRequests>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    answers: HashMap<i32, Awaited>,
-    over: Option<RequestError>,
+struct InFlightRequests {
+    requests: HashMap<i32, InFlightRequest>,
+    close_error: Option<RequestError>,
 }
 
 #[derive(Debug)]
-struct Awaited {
-    by: oneshot::Sender<Bytes>,
+struct InFlightRequest {
+    response_sender: oneshot::Sender<Bytes>,
     deadline: Instant,
 }
 
-impl Waiting {
+impl InFlightRequests {
     /// Whether a response is late and its caller has stopped waiting. A caller that still waits
     /// closes the connection itself.
     fn is_overdue(&self, now: Instant) -> bool {
-        let mut awaited = self.answers.values();
-        awaited.any(|answer| answer.deadline < now && answer.by.is_closed())
+        let mut pending = self.requests.values();
+        pending.any(|request| request.deadline < now && request.response_sender.is_closed())
     }
 }
 
-impl Shared {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+impl LinkState {
+    fn lock(&self) -> std::sync::MutexGuard<'_, InFlightRequests> {
+        self.in_flight
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Closes the link. The first reason is kept, and dropping the senders wakes all waiting
     /// callers.
-    fn end(&self, why: End) {
+    fn close_with(&self, why: CloseReason) {
         let addr = Arc::clone(&self.addr);
         let why = match why {
-            End::Closed(reason) => RequestError::Closed {
+            CloseReason::Closed(reason) => RequestError::Closed {
                 addr,
                 reason: reason.into(),
             },
-            End::Tls(source) => RequestError::Tls { addr, source },
+            CloseReason::Tls(source) => RequestError::Tls { addr, source },
         };
-        let mut waiting = self.lock();
-        waiting.over.get_or_insert(why);
-        waiting.answers.clear();
+        let mut in_flight = self.lock();
+        in_flight.close_error.get_or_insert(why);
+        in_flight.requests.clear();
     }
 
     fn close(&self, reason: &str) {
-        self.end(End::Closed(reason.to_owned()));
+        self.close_with(CloseReason::Closed(reason.to_owned()));
     }
 }
 
 /// Why the connection was closed.
 #[derive(Debug)]
-enum End {
+enum CloseReason {
     Closed(String),
     Tls(TlsError),
 }
 
-impl From<io::Error> for End {
-    fn from(error: io::Error) -> End {
-        match tls::why(&error) {
-            Some(why) => End::Tls(why),
-            None => End::Closed(error.to_string()),
+impl From<io::Error> for CloseReason {
+    fn from(error: io::Error) -> CloseReason {
+        match tls::tls_error(&error) {
+            Some(why) => CloseReason::Tls(why),
+            None => CloseReason::Closed(error.to_string()),
         }
     }
 }
 
 /// The future response to a request that was sent.
 #[derive(Debug)]
-pub(crate) struct Reply<R> {
+pub(crate) struct PendingResponse<R> {
     link: Arc<Link>,
-    answer: oneshot::Receiver<Bytes>,
+    response_receiver: oneshot::Receiver<Bytes>,
     version: i16,
     deadline: Instant,
     timeout: Duration,
     span: tracing::Span,
-    of: PhantomData<fn() -> R>,
+    request_type: PhantomData<fn() -> R>,
 }
 
 impl Link {
-    pub fn new(addr: Arc<str>, client_id: Arc<str>, stream: Stream, logs_in: bool) -> Link {
-        let shared = Arc::new(Shared {
+    pub fn new(addr: Arc<str>, client_id: Arc<str>, stream: Stream, uses_sasl: bool) -> Link {
+        let shared = Arc::new(LinkState {
             addr: Arc::clone(&addr),
-            logs_in,
-            waiting: Mutex::default(),
+            uses_sasl,
+            in_flight: Mutex::default(),
         });
         let (outbox, queue) = mpsc::channel(OUTBOX_REQUESTS);
         let tasks = match stream {
@@ -180,31 +182,34 @@ impl Link {
             next_correlation: AtomicI32::new(0),
             outbox,
             shared,
-            turn: RwLock::new(()),
+            request_lock: RwLock::new(()),
             tasks,
         }
     }
 
     pub fn is_closed(&self) -> bool {
-        let waiting = self.shared.lock();
-        let (is_over, is_overdue) = (waiting.over.is_some(), waiting.is_overdue(Instant::now()));
-        drop(waiting);
+        let in_flight = self.shared.lock();
+        let (has_error, is_overdue) = (
+            in_flight.close_error.is_some(),
+            in_flight.is_overdue(Instant::now()),
+        );
+        drop(in_flight);
         if is_overdue {
-            self.give_up();
+            self.close_on_timeout();
         }
-        is_over || is_overdue
+        has_error || is_overdue
     }
 
     /// Whether a caller has stopped waiting for a response that is still outstanding.
     pub fn is_slow(&self) -> bool {
-        let waiting = self.shared.lock();
-        waiting
-            .answers
+        let in_flight = self.shared.lock();
+        in_flight
+            .requests
             .values()
-            .any(|awaited| awaited.by.is_closed())
+            .any(|pending| pending.response_sender.is_closed())
     }
 
-    fn give_up(&self) {
+    fn close_on_timeout(&self) {
         self.close("a request timed out");
         self.stop();
     }
@@ -221,8 +226,8 @@ impl Link {
 
     /// Blocks other requests until the guard is dropped. Requests in flight still get their
     /// responses.
-    pub async fn alone(&self) -> RwLockWriteGuard<'_, ()> {
-        self.turn.write().await
+    pub async fn lock_exclusive(&self) -> RwLockWriteGuard<'_, ()> {
+        self.request_lock.write().await
     }
 
     /// Queues a request; requests started one after the other reach the broker in that order.
@@ -231,7 +236,7 @@ impl Link {
         request: &R,
         version: i16,
         timeout: Duration,
-    ) -> Result<Reply<R>, RequestError> {
+    ) -> Result<PendingResponse<R>, RequestError> {
         self.start_with(api::encode_request, request, version, timeout)
             .await
     }
@@ -243,17 +248,17 @@ impl Link {
         request: &B,
         version: i16,
         timeout: Duration,
-    ) -> Result<Reply<R>, RequestError> {
+    ) -> Result<PendingResponse<R>, RequestError> {
         let deadline = Instant::now() + timeout;
-        let Ok(_turn) = timeout_at(deadline, self.turn.read()).await else {
-            return Err(self.late::<R>(timeout));
+        let Ok(_guard) = timeout_at(deadline, self.request_lock.read()).await else {
+            return Err(self.timeout_error::<R>(timeout));
         };
         self.send(encode, request, version, deadline, timeout).await
     }
 
     /// Sends a request without taking the lock, and waits for the response. Authentication uses it,
     /// on a new link or with [`lock_exclusive`](Link::lock_exclusive).
-    pub async fn ask_alone<R: RequestResponsePair>(
+    pub async fn call_exclusive<R: RequestResponsePair>(
         self: &Arc<Self>,
         request: &R,
         version: i16,
@@ -271,20 +276,23 @@ impl Link {
         version: i16,
         deadline: Instant,
         timeout: Duration,
-    ) -> Result<Reply<R>, RequestError> {
+    ) -> Result<PendingResponse<R>, RequestError> {
         let span = tracing::trace_span!(target: LOG_TARGET, "request", api = api_name::<R>(), version, broker = %self.addr);
         tracing::trace!(target: LOG_TARGET, parent: &span, "sending");
         let correlation = self.next_correlation.fetch_add(1, Ordering::Relaxed);
         let frame = encode(request, version, correlation, Some(&self.client_id))
             .map_err(RequestError::Encode)?;
-        let (by, answer) = oneshot::channel();
+        let (response_sender, response_receiver) = oneshot::channel();
         {
-            let mut waiting = self.shared.lock();
-            if let Some(why) = &waiting.over {
+            let mut in_flight = self.shared.lock();
+            if let Some(why) = &in_flight.close_error {
                 return Err(why.clone());
             }
-            let awaited = Awaited { by, deadline };
-            waiting.answers.insert(correlation, awaited);
+            let pending = InFlightRequest {
+                response_sender,
+                deadline,
+            };
+            in_flight.requests.insert(correlation, pending);
         }
         let sent = self.outbox.send(frame.into_chunks());
         match timeout_at(deadline, sent).await {
@@ -293,18 +301,18 @@ impl Link {
             Ok(Err(_)) => {}
             Err(_) => self.shared.close("the broker is not reading requests"),
         }
-        Ok(Reply {
+        Ok(PendingResponse {
             link: Arc::clone(self),
-            answer,
+            response_receiver,
             version,
             deadline,
             timeout,
             span,
-            of: PhantomData,
+            request_type: PhantomData,
         })
     }
 
-    fn late<R: RequestResponsePair>(&self, after: Duration) -> RequestError {
+    fn timeout_error<R: RequestResponsePair>(&self, after: Duration) -> RequestError {
         RequestError::Timeout {
             addr: Arc::clone(&self.addr),
             api: api_name::<R>(),
@@ -317,7 +325,7 @@ fn api_name<R: RequestResponsePair>() -> &'static str {
     R::NAME.trim_end_matches("Request")
 }
 
-impl<R: RequestResponsePair> Reply<R> {
+impl<R: RequestResponsePair> PendingResponse<R> {
     /// Waits for the response.
     pub async fn wait(self) -> Result<R::Response, RequestError> {
         let (sent, span) = (self.deadline - self.timeout, self.span.clone());
@@ -329,7 +337,7 @@ impl<R: RequestResponsePair> Reply<R> {
 
     async fn receive(self) -> Result<R::Response, RequestError> {
         let link = self.link;
-        match timeout_at(self.deadline, self.answer).await {
+        match timeout_at(self.deadline, self.response_receiver).await {
             Ok(Ok(frame)) => {
                 let decoded = api::decode_response::<R>(frame, self.version);
                 decoded.map(|(_, response)| response).map_err(|source| {
@@ -338,15 +346,15 @@ impl<R: RequestResponsePair> Reply<R> {
                 })
             }
             Ok(Err(_)) => {
-                let over = link.shared.lock().over.clone();
-                Err(over.unwrap_or_else(|| RequestError::Closed {
+                let close_error = link.shared.lock().close_error.clone();
+                Err(close_error.unwrap_or_else(|| RequestError::Closed {
                     addr: Arc::clone(&link.addr),
                     reason: "the response was lost".into(),
                 }))
             }
             Err(_) => {
-                link.give_up();
-                Err(link.late::<R>(self.timeout))
+                link.close_on_timeout();
+                Err(link.timeout_error::<R>(self.timeout))
             }
         }
     }
@@ -356,9 +364,9 @@ fn run(
     reader: impl AsyncRead + Send + Unpin + 'static,
     writer: impl AsyncWrite + Send + Unpin + 'static,
     queue: mpsc::Receiver<Vec<Bytes>>,
-    shared: &Arc<Shared>,
+    shared: &Arc<LinkState>,
 ) -> [AbortHandle; 2] {
-    let read = tokio::spawn(read_answers(reader, Arc::clone(shared)));
+    let read = tokio::spawn(read_responses(reader, Arc::clone(shared)));
     let write = tokio::spawn(write_requests(writer, queue, Arc::clone(shared)));
     [read.abort_handle(), write.abort_handle()]
 }
@@ -366,14 +374,14 @@ fn run(
 async fn write_requests(
     mut socket: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Vec<Bytes>>,
-    shared: Arc<Shared>,
+    shared: Arc<LinkState>,
 ) {
     while let Some(chunks) = queue.recv().await {
         if let Err(error) = write(&mut socket, &chunks).await {
             // The reader is about to receive whatever the broker sent before it closed the
             // connection, which explains more.
-            tokio::time::sleep(LAST_WORDS).await;
-            shared.end(error.into());
+            tokio::time::sleep(READ_GRACE_PERIOD).await;
+            shared.close_with(error.into());
             return;
         }
     }
@@ -391,42 +399,46 @@ async fn write(socket: &mut (impl AsyncWrite + Unpin), chunks: &[Bytes]) -> io::
     socket.flush().await
 }
 
-async fn read_answers(socket: impl AsyncRead + Unpin, shared: Arc<Shared>) {
+async fn read_responses(socket: impl AsyncRead + Unpin, shared: Arc<LinkState>) {
     let mut socket = BufReader::with_capacity(16 << 10, socket);
-    let (mut answered, mut spare) = (0_u64, Vec::new());
+    let (mut response_count, mut spare) = (0_u64, Vec::new());
     let why = loop {
         let frame = match read_frame(&mut socket, &mut spare).await {
             Ok(Some(frame)) => frame,
-            Ok(None) => break End::Closed(hung_up(answered, shared.logs_in).to_owned()),
+            Ok(None) => {
+                break CloseReason::Closed(
+                    close_explanation(response_count, shared.uses_sasl).to_owned(),
+                );
+            }
             Err(why) => break why,
         };
         let Some(correlation) = frame.first_chunk::<4>().copied().map(i32::from_be_bytes) else {
-            break End::Closed("a frame without a correlation id".to_owned());
+            break CloseReason::Closed("a frame without a correlation id".to_owned());
         };
-        let Some(awaited) = shared.lock().answers.remove(&correlation) else {
+        let Some(pending) = shared.lock().requests.remove(&correlation) else {
             let reason = format!("a response with the unknown correlation id {correlation}");
-            break End::Closed(reason);
+            break CloseReason::Closed(reason);
         };
-        answered += 1;
+        response_count += 1;
         // The caller may have stopped waiting.
-        awaited.by.send(frame).ok();
+        pending.response_sender.send(frame).ok();
     };
-    shared.end(why);
+    shared.close_with(why);
 }
 
 /// Guesses why the broker closed the connection, since brokers that require TLS or SASL give no
 /// reason. The first response is that of ApiVersions, which needs no authentication.
-fn hung_up(answered: u64, logs_in: bool) -> &'static str {
-    match answered {
+fn close_explanation(response_count: u64, uses_sasl: bool) -> &'static str {
+    match response_count {
         0 => "the broker closed it before its first response; it may expect TLS",
-        1 if !logs_in => {
+        1 if !uses_sasl => {
             "the broker closed it at the first request; it may require SASL authentication"
         }
         _ => "the broker closed it",
     }
 }
 
-fn is_end(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     matches!(error.kind(), Kind::UnexpectedEof | Kind::ConnectionReset)
 }
@@ -437,12 +449,12 @@ fn is_end(error: &io::Error) -> bool {
 async fn read_frame(
     socket: &mut (impl AsyncRead + Unpin),
     spare: &mut Vec<BytesMut>,
-) -> Result<Option<Bytes>, End> {
+) -> Result<Option<Bytes>, CloseReason> {
     let mut prefix = [0; SIZE_BYTES];
     match socket.read_exact(&mut prefix).await {
         Ok(_) => {}
         // It is a reset if the broker had not read all that was sent.
-        Err(error) if is_end(&error) => return Ok(None),
+        Err(error) if is_disconnect(&error) => return Ok(None),
         Err(error) => return Err(error.into()),
     }
     let size = check_size(prefix, RESPONSE_BYTES_MAX).map_err(not_kafka)?;
@@ -451,7 +463,7 @@ async fn read_frame(
     while frame.len() < size {
         if body.read_buf(&mut frame).await? == 0 {
             let reason = "the broker closed it in the middle of a response";
-            return Err(End::Closed(reason.to_owned()));
+            return Err(CloseReason::Closed(reason.to_owned()));
         }
     }
     let filled = frame.split().freeze();
@@ -473,13 +485,13 @@ fn buffer_for(size: usize, spare: &mut Vec<BytesMut>) -> BytesMut {
     }
 }
 
-fn not_kafka(error: FrameError) -> End {
+fn not_kafka(error: FrameError) -> CloseReason {
     let what = match error {
-        FrameError::Tls => return End::Tls(TlsError::Expected),
+        FrameError::Tls => return CloseReason::Tls(TlsError::Expected),
         FrameError::Http => "the peer is an HTTP server".to_owned(),
         other => other.to_string(),
     };
-    End::Closed(format!("not Kafka's protocol: {what}"))
+    CloseReason::Closed(format!("not Kafka's protocol: {what}"))
 }
 
 #[cfg(test)]
@@ -503,7 +515,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_does_not_come_closes_the_connection_also_if_nobody_waits() {
+    async fn a_late_response_closes_the_connection_even_without_a_waiter() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await;
         let stream = Stream::Plain(stream.unwrap());
@@ -558,9 +570,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_alert_instead_of_an_answer_is_a_broker_that_expects_tls() {
+    async fn a_tls_alert_means_that_the_broker_expects_tls() {
         let mut alert: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
         let error = read_frame(&mut alert, &mut Vec::new()).await.unwrap_err();
-        assert!(matches!(error, End::Tls(TlsError::Expected)), "{error:?}");
+        assert!(
+            matches!(error, CloseReason::Tls(TlsError::Expected)),
+            "{error:?}"
+        );
     }
 }

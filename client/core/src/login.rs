@@ -34,7 +34,7 @@ const HANDSHAKE_VERSION: i16 = 1;
 const AUTHENTICATE_VERSION: i16 = 1;
 
 /// Brokers reject an earlier re-authentication.
-const RENEWED_AFTER_MIN: Duration = Duration::from_millis(1100);
+const REAUTHENTICATION_DELAY_MIN: Duration = Duration::from_millis(1100);
 
 /// The delay between calls of a failing token provider, while the session lasts.
 const TOKEN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -71,14 +71,14 @@ pub struct Login {
     cleartext_without_tls: bool,
     chosen: Option<Mechanism>,
     /// The SCRAM mechanism of the first successful login, which later connections try first.
-    agreed: Arc<OnceLock<Mechanism>>,
+    negotiated: Arc<OnceLock<Mechanism>>,
 }
 
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login")
             .field("user", &self.user)
-            .field("mechanism", &self.mechanism_name(self.mechanism_first()))
+            .field("mechanism", &self.mechanism_name(self.initial_mechanism()))
             .finish_non_exhaustive()
     }
 }
@@ -93,7 +93,7 @@ impl Login {
             password: password.as_ref().into(),
             cleartext_without_tls: false,
             chosen: None,
-            agreed: Arc::default(),
+            negotiated: Arc::default(),
         }
     }
 
@@ -191,7 +191,7 @@ impl Login {
         let message = match &self.method {
             Method::Scram => return Ok(None),
             _ if !encrypted && !self.cleartext_without_tls => {
-                let mechanism = self.mechanism_name(self.mechanism_first());
+                let mechanism = self.mechanism_name(self.initial_mechanism());
                 return Err(LoginError::TlsRequired { mechanism });
             }
             Method::Plain => [b"\0", self.user.as_bytes(), b"\0", &self.password].concat(),
@@ -203,13 +203,13 @@ impl Login {
         Ok(Some(message.into()))
     }
 
-    pub(crate) fn mechanism_first(&self) -> Mechanism {
-        let agreed = self.agreed.get().copied();
-        self.chosen.or(agreed).unwrap_or(Mechanism::Sha512)
+    pub(crate) fn initial_mechanism(&self) -> Mechanism {
+        let negotiated = self.negotiated.get().copied();
+        self.chosen.or(negotiated).unwrap_or(Mechanism::Sha512)
     }
 
     /// The strongest SCRAM mechanism that a broker offers, unless the caller has chosen one.
-    pub(crate) fn mechanism_among(&self, offered: &[String]) -> Option<Mechanism> {
+    pub(crate) fn select_mechanism(&self, offered: &[String]) -> Option<Mechanism> {
         let mut known = Mechanism::ALL.into_iter();
         let best = known.find(|known| offered.iter().any(|name| name == known.name()));
         best.filter(|_| matches!(self.method, Method::Scram) && self.chosen.is_none())
@@ -225,7 +225,7 @@ async fn next_token(provider: &TokenProvider, timeout: Duration) -> Result<Strin
     })?;
     let token = token.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(LoginError::Here(
+        return Err(LoginError::Local(
             "the token is empty, or contains spaces or other characters that no token has",
         ));
     }
@@ -233,7 +233,7 @@ async fn next_token(provider: &TokenProvider, timeout: Duration) -> Result<Strin
 }
 
 /// The SASL session of one connection.
-pub(crate) struct Session {
+pub(crate) struct SaslSession {
     pub link: Arc<Link>,
     pub login: Login,
     /// Used if the login is for SCRAM.
@@ -243,46 +243,46 @@ pub(crate) struct Session {
     pub timeout: Duration,
 }
 
-impl Session {
+impl SaslSession {
     /// Authenticates a new connection, and returns the session's lifetime if it is limited.
-    pub(crate) async fn begin(
+    pub(crate) async fn start(
         &self,
         announced: &HashMap<i16, RangeInclusive<i16>>,
         cleartext: Option<Bytes>,
     ) -> Result<Option<Duration>, RequestError> {
-        let speaks = |api: i16, version: i16| {
+        let supports = |api: i16, version: i16| {
             let range = announced.get(&api);
             range.is_some_and(|range| range.contains(&version))
         };
-        if !speaks(SaslHandshakeRequest::API_KEY.value(), HANDSHAKE_VERSION)
-            || !speaks(
+        if !supports(SaslHandshakeRequest::API_KEY.value(), HANDSHAKE_VERSION)
+            || !supports(
                 SaslAuthenticateRequest::API_KEY.value(),
                 AUTHENTICATE_VERSION,
             )
         {
-            return Err(self.failed(LoginError::NotWanted));
+            return Err(self.login_error(LoginError::SaslNotEnabled));
         }
-        let lifetime = self.prove(cleartext).await?;
+        let lifetime = self.authenticate(cleartext).await?;
         // Another connection may have stored the mechanism already.
-        self.login.agreed.set(self.mechanism).ok();
+        self.login.negotiated.set(self.mechanism).ok();
         tracing::debug!(target: LOG_TARGET, addr = %self.link.addr, user = %self.login.user, ?lifetime, "logged in");
         Ok(lifetime)
     }
 
     /// Re-authenticates whenever most of the session has passed.
-    pub(crate) async fn renew(self, mut lifetime: Duration) {
+    pub(crate) async fn reauthenticate_periodically(self, mut lifetime: Duration) {
         loop {
             let begun = Instant::now();
-            tokio::time::sleep(lifetime.mul_f64(0.85).max(RENEWED_AFTER_MIN)).await;
+            tokio::time::sleep(lifetime.mul_f64(0.85).max(REAUTHENTICATION_DELAY_MIN)).await;
             // Requests go on while the token provider is asked, but not past the end of the session.
-            let left = lifetime.saturating_sub(begun.elapsed()).mul_f64(0.8);
-            let mut message = pin!(maybe_done(self.next_message(left)));
-            tokio::time::timeout(left, &mut message).await.ok();
-            let _alone = self.link.alone().await;
+            let remaining = lifetime.saturating_sub(begun.elapsed()).mul_f64(0.8);
+            let mut message = pin!(maybe_done(self.next_message(remaining)));
+            tokio::time::timeout(remaining, &mut message).await.ok();
+            let _exclusive = self.link.lock_exclusive().await;
             message.as_mut().await;
             let renewed = match message.take_output().transpose() {
-                Ok(message) => self.prove(message.flatten()).await,
-                Err(error) => Err(self.failed(error)),
+                Ok(message) => self.authenticate(message.flatten()).await,
+                Err(error) => Err(self.login_error(error)),
             };
             match renewed {
                 Ok(Some(next)) => lifetime = next,
@@ -317,7 +317,10 @@ impl Session {
 
     /// Runs the whole exchange, and returns the session's lifetime. No other request may be sent
     /// meanwhile.
-    async fn prove(&self, cleartext: Option<Bytes>) -> Result<Option<Duration>, RequestError> {
+    async fn authenticate(
+        &self,
+        cleartext: Option<Bytes>,
+    ) -> Result<Option<Duration>, RequestError> {
         self.handshake().await?;
         let response = match cleartext {
             Some(message) => self.send_cleartext(message).await?,
@@ -331,58 +334,60 @@ impl Session {
         &self,
         message: Bytes,
     ) -> Result<SaslAuthenticateResponse, RequestError> {
-        let response = self.say(message).await?;
+        let response = self.send_authenticate(message).await?;
         if !self.login.is_token() || response.auth_bytes.is_empty() {
             return Ok(response);
         }
         // The broker has sent an error document, and expects this acknowledgement before it fails (RFC 7628).
-        self.say(Bytes::from_static(b"\x01")).await.ok();
+        self.send_authenticate(Bytes::from_static(b"\x01"))
+            .await
+            .ok();
         let document = String::from_utf8_lossy(&response.auth_bytes);
-        Err(self.wrong(Some(document.into_owned())))
+        Err(self.credentials_rejected(Some(document.into_owned())))
     }
 
     async fn handshake(&self) -> Result<(), RequestError> {
-        let wanted = self.login.mechanism_name(self.mechanism);
+        let requested = self.login.mechanism_name(self.mechanism);
         let request = message!(SaslHandshakeRequest {
-            mechanism: wanted.into()
+            mechanism: requested.into()
         });
         let link = &self.link;
-        let told = link.ask_alone(&request, HANDSHAKE_VERSION, self.timeout);
-        let told = told.await?;
-        let offered = told.mechanisms.iter().map(|name| name.to_string());
-        match ErrorCode::from_code(told.error_code) {
+        let response = link.call_exclusive(&request, HANDSHAKE_VERSION, self.timeout);
+        let response = response.await?;
+        let offered = response.mechanisms.iter().map(|name| name.to_string());
+        match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => Ok(()),
             ErrorCode::UnsupportedSaslMechanism => {
                 let offered = offered.collect();
-                Err(self.failed(LoginError::NotOffered { wanted, offered }))
+                Err(self.login_error(LoginError::NotOffered { requested, offered }))
             }
-            ErrorCode::IllegalSaslState => Err(self.failed(LoginError::NotWanted)),
-            code => Err(self.refused("SaslHandshake", code)),
+            ErrorCode::IllegalSaslState => Err(self.login_error(LoginError::SaslNotEnabled)),
+            code => Err(self.broker_error("SaslHandshake", code)),
         }
     }
 
     async fn scram(&self) -> Result<SaslAuthenticateResponse, RequestError> {
         let Some(nonce) = nonce() else {
-            return Err(self.failed(LoginError::Here(
+            return Err(self.login_error(LoginError::Local(
                 "the random number generator is unavailable",
             )));
         };
         let Login { user, password, .. } = &self.login;
         let (begun, first) = scram::Login::new(self.mechanism, user, password, &nonce);
-        let challenge = self.say(first).await?.auth_bytes;
+        let challenge = self.send_authenticate(first).await?.auth_bytes;
         // Hashing takes thousands of iterations, so it runs on the blocking pool.
         let proving = tokio::task::spawn_blocking(move || begun.prove(&challenge));
         let Ok(proof) = proving.await else {
-            return Err(self.failed(LoginError::Here("the runtime is shutting down")));
+            return Err(self.login_error(LoginError::Local("the runtime is shutting down")));
         };
-        let (proven, proof) = proof.map_err(|error| self.refuted(error))?;
-        let answer = self.say(proof).await?;
-        let checked = proven.check(&answer.auth_bytes);
-        checked.map_err(|error| self.refuted(error))?;
-        Ok(answer)
+        let (proven, proof) = proof.map_err(|error| self.scram_error(error))?;
+        let response = self.send_authenticate(proof).await?;
+        let checked = proven.check(&response.auth_bytes);
+        checked.map_err(|error| self.scram_error(error))?;
+        Ok(response)
     }
 
-    async fn say(
+    async fn send_authenticate(
         &self,
         message: impl Into<Bytes>,
     ) -> Result<SaslAuthenticateResponse, RequestError> {
@@ -390,41 +395,41 @@ impl Session {
             auth_bytes: message.into()
         });
         let link = &self.link;
-        let told = link.ask_alone(&request, AUTHENTICATE_VERSION, self.timeout);
-        let told = told.await?;
-        match ErrorCode::from_code(told.error_code) {
-            ErrorCode::None => Ok(told),
+        let response = link.call_exclusive(&request, AUTHENTICATE_VERSION, self.timeout);
+        let response = response.await?;
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => Ok(response),
             ErrorCode::SaslAuthenticationFailed => {
-                Err(self.wrong(told.error_message.map(|said| said.to_string())))
+                Err(self.credentials_rejected(response.error_message.map(|text| text.to_string())))
             }
-            code => Err(self.refused("SaslAuthenticate", code)),
+            code => Err(self.broker_error("SaslAuthenticate", code)),
         }
     }
 
-    fn refuted(&self, error: ScramError) -> RequestError {
+    fn scram_error(&self, error: ScramError) -> RequestError {
         match error {
-            ScramError::Refused(said) => self.wrong(Some(said)),
-            error => self.failed(LoginError::Scram(error)),
+            ScramError::Refused(text) => self.credentials_rejected(Some(text)),
+            error => self.login_error(LoginError::Scram(error)),
         }
     }
 
-    fn wrong(&self, message: Option<String>) -> RequestError {
+    fn credentials_rejected(&self, message: Option<String>) -> RequestError {
         if self.login.is_token() {
-            return self.failed(LoginError::TokenRejected(message.unwrap_or_default()));
+            return self.login_error(LoginError::TokenRejected(message.unwrap_or_default()));
         }
-        self.failed(LoginError::Refused {
+        self.login_error(LoginError::Refused {
             user: self.login.user.to_string(),
             mechanism: self.login.mechanism_name(self.mechanism),
-            message: message.filter(|said| !said.is_empty()),
+            message: message.filter(|text| !text.is_empty()),
         })
     }
 
-    fn failed(&self, source: LoginError) -> RequestError {
+    fn login_error(&self, source: LoginError) -> RequestError {
         let addr = Arc::clone(&self.link.addr);
         RequestError::Login { addr, source }
     }
 
-    fn refused(&self, api: &'static str, code: ErrorCode) -> RequestError {
+    fn broker_error(&self, api: &'static str, code: ErrorCode) -> RequestError {
         let addr = Arc::clone(&self.link.addr);
         RequestError::Refused { addr, api, code }
     }
@@ -433,8 +438,8 @@ impl Session {
 /// A random string that is never repeated.
 pub(crate) fn nonce() -> Option<String> {
     let mut random = [0; 24];
-    let drawn = tls::cryptography().secure_random.fill(&mut random);
-    drawn.ok()?;
+    let filled = tls::crypto_provider().secure_random.fill(&mut random);
+    filled.ok()?;
     Some(hex::encode(random))
 }
 
@@ -459,16 +464,16 @@ mod tests {
     fn the_best_that_is_offered_is_taken_unless_one_was_chosen() {
         let offered = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].map(str::to_owned);
         let login = Login::new("ann", "secret");
-        assert_eq!(login.mechanism_first(), Mechanism::Sha512);
-        assert_eq!(login.mechanism_among(&offered), Some(Mechanism::Sha512));
+        assert_eq!(login.initial_mechanism(), Mechanism::Sha512);
+        assert_eq!(login.select_mechanism(&offered), Some(Mechanism::Sha512));
         assert_eq!(
-            login.mechanism_among(&offered[..2]),
+            login.select_mechanism(&offered[..2]),
             Some(Mechanism::Sha256)
         );
-        assert_eq!(login.mechanism_among(&offered[..1]), None);
+        assert_eq!(login.select_mechanism(&offered[..1]), None);
         let login = login.mechanism(Mechanism::Sha256);
-        assert_eq!(login.mechanism_first(), Mechanism::Sha256);
-        assert_eq!(login.mechanism_among(&offered), None);
+        assert_eq!(login.initial_mechanism(), Mechanism::Sha256);
+        assert_eq!(login.select_mechanism(&offered), None);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use logd_proto::messages::ListOffsetsRequest;
 use logd_proto::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use logd_proto::{ErrorCode, message};
 
-use crate::cluster::{Cluster, Purpose, cap};
+use crate::cluster::{Cluster, Purpose, max_version};
 use crate::error::{ConsumeError, RequestError};
 
 /// A position in a partition to look up (`OffsetSpec` in Java).
@@ -40,7 +40,7 @@ impl OffsetAt {
 
 /// The result of an offset lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OffsetFound {
+pub struct ListedOffset {
     /// The topic.
     pub topic: String,
     /// The partition.
@@ -49,53 +49,55 @@ pub struct OffsetFound {
     pub offset: Option<i64>,
 }
 
-type Wanted = (String, i32, OffsetAt);
+type OffsetQuery = (String, i32, OffsetAt);
 
 /// Looks up all `queries`, and returns the results in no particular order. With `read_committed`, a
 /// partition ends at its last stable offset.
-pub(crate) async fn look_up(
+pub(crate) async fn list_offsets(
     cluster: &Arc<Cluster>,
-    wanted: &[Wanted],
-    committed_only: bool,
-) -> Result<Vec<OffsetFound>, ConsumeError> {
+    queries: &[OffsetQuery],
+    read_committed: bool,
+) -> Result<Vec<ListedOffset>, ConsumeError> {
     // The first attempt uses the cached leaders, which are usually right. Later attempts refresh
     // the metadata.
     let mut is_stale = false;
     let attempt = || {
         let refresh = std::mem::replace(&mut is_stale, true);
-        look_up_once(cluster, wanted, committed_only, refresh)
+        list_offsets_once(cluster, queries, read_committed, refresh)
     };
     cluster.retrying(attempt).await
 }
 
-async fn look_up_once(
+async fn list_offsets_once(
     cluster: &Arc<Cluster>,
-    wanted: &[Wanted],
-    committed_only: bool,
+    queries: &[OffsetQuery],
+    read_committed: bool,
     refresh: bool,
-) -> Result<Vec<OffsetFound>, ConsumeError> {
+) -> Result<Vec<ListedOffset>, ConsumeError> {
     let mut by_leader: BTreeMap<i32, Vec<(&str, i32, OffsetAt)>> = BTreeMap::new();
     if !refresh {
-        let topics = Vec::from_iter(wanted.iter().map(|(topic, ..)| topic.as_str()));
+        let topics = Vec::from_iter(queries.iter().map(|(topic, ..)| topic.as_str()));
         cluster.renew(&topics).await?;
     }
     let mut seen = BTreeMap::new();
-    for (topic, partition, at) in wanted {
+    for (topic, partition, at) in queries {
         let info = match seen.entry(topic.as_str()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) if refresh => new.insert(cluster.refresh(topic).await?),
             Entry::Vacant(new) => new.insert(cluster.topic(topic).await?),
         };
         let leader = info.leader_of(*partition)?;
-        let of_leader = by_leader.entry(leader).or_default();
-        of_leader.push((topic, *partition, *at));
+        let leader_queries = by_leader.entry(leader).or_default();
+        leader_queries.push((topic, *partition, *at));
     }
-    let mut found = Vec::with_capacity(wanted.len());
-    for (leader, wanted) in by_leader {
-        for answer in ask_leader(cluster, leader, wanted.into_iter(), committed_only).await? {
-            let (topic, partition) = (answer.topic, answer.partition);
-            match answer.offset {
-                Ok(offset) => found.push(OffsetFound {
+    let mut found = Vec::with_capacity(queries.len());
+    for (leader, queries) in by_leader {
+        for result in
+            list_offsets_on_leader(cluster, leader, queries.into_iter(), read_committed).await?
+        {
+            let (topic, partition) = (result.topic, result.partition);
+            match result.offset {
+                Ok(offset) => found.push(ListedOffset {
                     topic,
                     partition,
                     offset,
@@ -116,7 +118,7 @@ async fn look_up_once(
 
 /// One partition of a ListOffsets response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct PartitionOffset {
     pub topic: String,
     pub partition: i32,
     /// `None` if all records are older than the requested timestamp.
@@ -124,20 +126,20 @@ pub(crate) struct Answer {
 }
 
 /// Sends one ListOffsets request to one leader, without retries.
-pub(crate) async fn ask_leader<'a>(
+pub(crate) async fn list_offsets_on_leader<'a>(
     cluster: &Cluster,
     leader: i32,
-    wanted: impl Iterator<Item = (&'a str, i32, OffsetAt)>,
-    committed_only: bool,
-) -> Result<Vec<Answer>, RequestError> {
+    queries: impl Iterator<Item = (&'a str, i32, OffsetAt)>,
+    read_committed: bool,
+) -> Result<Vec<PartitionOffset>, RequestError> {
     let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for (topic, partition_index, at) in wanted {
-        let question = message!(ListOffsetsPartition {
+    for (topic, partition_index, at) in queries {
+        let partition_request = message!(ListOffsetsPartition {
             partition_index,
             current_leader_epoch: -1,
             timestamp: at.timestamp(),
         });
-        topics.entry(topic).or_default().push(question);
+        topics.entry(topic).or_default().push(partition_request);
     }
     let topics = topics.into_iter().map(|(name, partitions)| {
         message!(ListOffsetsTopic {
@@ -147,24 +149,26 @@ pub(crate) async fn ask_leader<'a>(
     });
     let request = message!(ListOffsetsRequest {
         replica_id: -1,
-        isolation_level: i8::from(committed_only),
+        isolation_level: i8::from(read_committed),
         topics: topics.collect(),
     });
     let connection = cluster.connection(leader, Purpose::General).await?;
     let timeout = cluster.settings.request_timeout;
-    let response = connection.call(&request, cap::NEWEST, timeout).await?;
-    let mut answers = Vec::new();
+    let response = connection
+        .call(&request, max_version::NEWEST, timeout)
+        .await?;
+    let mut results = Vec::new();
     for topic in response.topics {
-        answers.extend(topic.partitions.iter().map(|answer| Answer {
+        results.extend(topic.partitions.iter().map(|result| PartitionOffset {
             topic: topic.name.to_string(),
-            partition: answer.partition_index,
-            offset: match ErrorCode::from_code(answer.error_code) {
-                ErrorCode::None => Ok((answer.offset >= 0).then_some(answer.offset)),
+            partition: result.partition_index,
+            offset: match ErrorCode::from_code(result.error_code) {
+                ErrorCode::None => Ok((result.offset >= 0).then_some(result.offset)),
                 code => Err(code),
             },
         }));
     }
-    Ok(answers)
+    Ok(results)
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl Processor {
             }
             let records = self.consumer.next_batch_of(limit).await?;
             self.has_open_batch = true;
-            match self.consumer.commit_starts().await {
+            match self.consumer.commit_start_positions().await {
                 Ok(()) => break records,
                 Err(error) if !is_membership_error(error.kafka_code()) => return Err(error.into()),
                 Err(_) => tokio::time::sleep(self.consumer.retry_policy().backoff_max).await,

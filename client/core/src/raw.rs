@@ -10,8 +10,8 @@ use logd_proto::messages::{MetadataResponse, RequestResponsePair};
 use crate::connection::Connection;
 use crate::error::{AdminError, ConsumeError, LoginError, RequestError};
 use crate::{
-    Acl, Admin, BrokerInfo, Client, ClientBuilder, CommittedOffset, KeyHash, Login, OffsetAt,
-    OffsetFound, Quota, RetryPolicy,
+    Acl, Admin, BrokerInfo, Client, ClientBuilder, CommittedOffset, KeyHash, ListedOffset, Login,
+    OffsetAt, Quota, RetryPolicy,
 };
 
 pub use crate::producer::DELIVERY_TIMEOUT;
@@ -32,11 +32,11 @@ pub async fn metadata(
 ///
 /// # Errors
 /// If no broker responds.
-pub async fn metadata_of_all(
+pub async fn metadata_from_all_brokers(
     client: &Client,
     topics: Option<&[&str]>,
 ) -> Result<(MetadataResponse, Vec<BrokerInfo>), RequestError> {
-    client.cluster.metadata_of_all(topics).await
+    client.cluster.metadata_from_all_brokers(topics).await
 }
 
 /// The ACLs that [`Acl`] can express. Descriptions of the others are added to `omitted`.
@@ -47,7 +47,7 @@ pub async fn describe_acls(
     admin: &Admin,
     omitted: &mut Vec<String>,
 ) -> Result<Vec<Acl>, AdminError> {
-    admin.describe_acls(omitted).await
+    admin.describe_known_acls(omitted).await
 }
 
 /// The quotas that [`Quota`] can express. Descriptions of the others are added to `omitted`.
@@ -58,7 +58,7 @@ pub async fn describe_quotas(
     admin: &Admin,
     omitted: &mut Vec<String>,
 ) -> Result<Vec<Quota>, AdminError> {
-    admin.describe_quotas(omitted).await
+    admin.describe_known_quotas(omitted).await
 }
 
 /// The policy that [`ClientBuilder::retry`] has set.
@@ -78,10 +78,10 @@ pub fn partition_of(hash: KeyHash, key: &[u8], partitions: usize) -> Option<i32>
 pub async fn last_stable_offsets(
     admin: &Admin,
     partitions: &[(String, i32)],
-) -> Result<Vec<OffsetFound>, ConsumeError> {
-    let wanted = partitions.iter().cloned();
-    let wanted = Vec::from_iter(wanted.map(|(topic, index)| (topic, index, OffsetAt::End)));
-    crate::offsets::look_up(&admin.cluster, &wanted, true).await
+) -> Result<Vec<ListedOffset>, ConsumeError> {
+    let queries = partitions.iter().cloned();
+    let queries = Vec::from_iter(queries.map(|(topic, index)| (topic, index, OffsetAt::End)));
+    crate::offsets::list_offsets(&admin.cluster, &queries, true).await
 }
 
 /// The SASL user of this client.
@@ -115,7 +115,7 @@ pub async fn group_offsets(
     group: &str,
 ) -> Result<Vec<(CommittedOffset, i32)>, AdminError> {
     let admin = client.admin();
-    let fetch = || admin.group_offsets_once(group);
+    let fetch = || admin.list_group_offsets_once(group);
     client.cluster.retrying(fetch).await
 }
 
@@ -130,7 +130,7 @@ pub async fn set_group_offsets(
     leader_epoch: i32,
 ) -> Result<(), AdminError> {
     let admin = client.admin();
-    let commit = admin.set_group_offsets_with_epoch(group, offsets, leader_epoch);
+    let commit = admin.alter_group_offsets_with_epoch(group, offsets, leader_epoch);
     commit.await
 }
 

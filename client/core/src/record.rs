@@ -126,7 +126,7 @@ pub struct ConsumedRecord {
 impl ConsumedRecord {
     /// `record` is one of `batch`, whose memory it shares.
     #[inline]
-    pub(crate) fn of(
+    pub(crate) fn from_batch(
         record: &record_batch::Record<'_>,
         batch: &Records,
         topic: &Arc<str>,

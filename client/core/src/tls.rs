@@ -25,9 +25,9 @@ use crate::error::{RequestError, TlsError, TlsFileError};
 const LOG_TARGET: &str = "logd_client::tls";
 
 /// The file names in a directory that `logctl ca issue` has written.
-const AUTHORITIES: &str = "ca.crt";
-const CERTIFICATE: &str = "tls.crt";
-const KEY: &str = "tls.key";
+const CA_FILE: &str = "ca.crt";
+const CERTIFICATE_FILE: &str = "tls.crt";
+const KEY_FILE: &str = "tls.key";
 
 /// A client's TLS configuration. Cheap to clone; clones resume each other's sessions.
 ///
@@ -44,19 +44,19 @@ const KEY: &str = "tls.key";
 pub struct Tls {
     authorities: Arc<TrustStore>,
     config: Arc<ClientConfig>,
-    shows_certificate: bool,
+    has_client_certificate: bool,
 }
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls")
             .field("authorities", &self.authorities.certificates().len())
-            .field("shows_certificate", &self.shows_certificate)
+            .field("shows_certificate", &self.has_client_certificate)
             .finish_non_exhaustive()
     }
 }
 
-pub(crate) fn cryptography() -> Arc<CryptoProvider> {
+pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
     logd_crypto::provider()
 }
 
@@ -80,24 +80,24 @@ impl Tls {
         key_password: Option<&str>,
     ) -> Result<Tls, TlsFileError> {
         let path = path.as_ref();
-        let trusting = |file: &Path| {
+        let load_truststore = |file: &Path| {
             let tls = Tls::from_truststore(&contents(file)?, truststore_password);
-            tls.map_err(|error| error.of(file))
+            tls.map_err(|error| error.in_file(file))
         };
         if !path.is_dir() {
-            return trusting(path);
+            return load_truststore(path);
         }
-        let tls = trusting(&path.join(AUTHORITIES))?;
-        let (certificate, key) = (path.join(CERTIFICATE), path.join(KEY));
+        let tls = load_truststore(&path.join(CA_FILE))?;
+        let (certificate, key) = (path.join(CERTIFICATE_FILE), path.join(KEY_FILE));
         if !certificate.exists() && !key.exists() {
             return Ok(tls);
         }
         let identity = Identity::parse(&contents(&certificate)?, &contents(&key)?, key_password);
         let identity = identity.map_err(|error| match error {
-            IdentityError::Key(_) => identity_error(error).of(&key),
-            IdentityError::Certificate(_) => identity_error(error).of(&certificate),
+            IdentityError::Key(_) => identity_error(error).in_file(&key),
+            IdentityError::Certificate(_) => identity_error(error).in_file(&certificate),
         })?;
-        Tls::with(tls.authorities, Some(identity))
+        Tls::from_parts(tls.authorities, Some(identity))
     }
 
     /// Trusts these PEM-encoded certificate authorities (`ssl.truststore.certificates`).
@@ -130,7 +130,7 @@ impl Tls {
                 );
             });
         }
-        Tls::with(Arc::new(trusted), None)
+        Tls::from_parts(Arc::new(trusted), None)
     }
 
     /// Trusts the operating system's certificate authorities, as Kafka's clients do without a truststore.
@@ -140,7 +140,7 @@ impl Tls {
     pub fn from_system_roots() -> Result<Tls, TlsFileError> {
         let trusted = TrustStore::system();
         let trusted = trusted.map_err(|error| TlsFileError::Unusable(error.to_string()))?;
-        Tls::with(Arc::new(trusted), None)
+        Tls::from_parts(Arc::new(trusted), None)
     }
 
     /// Sets the client certificate and key for mTLS (`ssl.keystore.certificate.chain`, `ssl.keystore.key`). Both are
@@ -150,7 +150,7 @@ impl Tls {
     /// Fails if either cannot be parsed or the key does not match the certificate.
     pub fn certificate(self, certificate: &[u8], key: &[u8]) -> Result<Tls, TlsFileError> {
         let identity = Identity::parse(certificate, key, None).map_err(identity_error)?;
-        Tls::with(self.authorities, Some(identity))
+        Tls::from_parts(self.authorities, Some(identity))
     }
 
     /// Sets the client certificate and key for mTLS from the contents of a keystore (`ssl.keystore.location`): PKCS#12, or
@@ -160,10 +160,13 @@ impl Tls {
     /// Fails if the password is wrong, or the keystore has no usable key with its certificate.
     pub fn keystore(self, contents: &[u8], password: Option<&str>) -> Result<Tls, TlsFileError> {
         let identity = Identity::parse(contents, contents, password).map_err(identity_error)?;
-        Tls::with(self.authorities, Some(identity))
+        Tls::from_parts(self.authorities, Some(identity))
     }
 
-    fn with(authorities: Arc<TrustStore>, identity: Option<Identity>) -> Result<Tls, TlsFileError> {
+    fn from_parts(
+        authorities: Arc<TrustStore>,
+        identity: Option<Identity>,
+    ) -> Result<Tls, TlsFileError> {
         let builder = authorities.client_config();
         let builder = builder.map_err(|error| TlsFileError::Unusable(error.to_string()))?;
         let config = match &identity {
@@ -173,13 +176,13 @@ impl Tls {
         Ok(Tls {
             authorities,
             config: Arc::new(config),
-            shows_certificate: identity.is_some(),
+            has_client_certificate: identity.is_some(),
         })
     }
 
     /// Whether a client certificate is configured.
     pub fn has_certificate(&self) -> bool {
-        self.shows_certificate
+        self.has_client_certificate
     }
 
     /// Trusts the same authorities, but presents no client certificate and resumes none of this client's sessions.
@@ -187,7 +190,7 @@ impl Tls {
     /// # Errors
     /// If the TLS library rejects the configuration.
     pub fn without_certificate(&self) -> Result<Tls, TlsFileError> {
-        Tls::with(Arc::clone(&self.authorities), None)
+        Tls::from_parts(Arc::clone(&self.authorities), None)
     }
 
     /// When a server's certificate, or a CA above it, expires, in seconds since the epoch. For `logctl`.
@@ -210,7 +213,7 @@ impl Tls {
         config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
         let config = Arc::new(config);
         let opening = async { handshake(config, addr, dial(addr).await?).await };
-        within(timeout, addr, opening).await
+        with_connect_timeout(timeout, addr, opening).await
     }
 }
 
@@ -256,7 +259,7 @@ pub(crate) async fn open(
         let stream = handshake(Arc::clone(&tls.config), addr, stream).await?;
         Ok(Stream::Tls(Box::new(stream)))
     };
-    within(timeout, addr, opening).await
+    with_connect_timeout(timeout, addr, opening).await
 }
 
 pub(crate) async fn open_in_process(
@@ -264,20 +267,22 @@ pub(crate) async fn open_in_process(
     dialer: &Dialer,
     timeout: Duration,
 ) -> Result<Stream, RequestError> {
-    let opening = async { (dialer.0)(addr).await.map_err(|e| unreachable(addr, e)) };
-    within(timeout, addr, opening).await.map(Stream::InProcess)
+    let opening = async { (dialer.0)(addr).await.map_err(|e| connect_error(addr, e)) };
+    with_connect_timeout(timeout, addr, opening)
+        .await
+        .map(Stream::InProcess)
 }
 
-async fn within<T>(
+async fn with_connect_timeout<T>(
     timeout: Duration,
     addr: &str,
     opening: impl Future<Output = Result<T, RequestError>>,
 ) -> Result<T, RequestError> {
     let opened = tokio::time::timeout(timeout, opening).await;
-    opened.unwrap_or_else(|_| Err(unreachable(addr, io::ErrorKind::TimedOut.into())))
+    opened.unwrap_or_else(|_| Err(connect_error(addr, io::ErrorKind::TimedOut.into())))
 }
 
-fn unreachable(addr: &str, source: io::Error) -> RequestError {
+fn connect_error(addr: &str, source: io::Error) -> RequestError {
     RequestError::Connect {
         addr: addr.into(),
         source: Arc::new(source),
@@ -285,7 +290,7 @@ fn unreachable(addr: &str, source: io::Error) -> RequestError {
 }
 
 async fn dial(addr: &str) -> Result<TcpStream, RequestError> {
-    let failed = |source| unreachable(addr, source);
+    let failed = |source| connect_error(addr, source);
     let stream = TcpStream::connect(addr).await.map_err(failed)?;
     // A request is written whole; waiting to fill a packet would only add latency.
     stream.set_nodelay(true).map_err(failed)?;
@@ -303,9 +308,9 @@ async fn handshake(
     };
     let host = host_of(addr);
     let name = ServerName::try_from(host.to_owned());
-    let name = name.map_err(|_| failed(TlsError::NoName(host.to_owned())))?;
+    let name = name.map_err(|_| failed(TlsError::InvalidServerName(host.to_owned())))?;
     let connected = TlsConnector::from(config).connect(name, stream).await;
-    connected.map_err(|error| failed(why(&error).unwrap_or(TlsError::HungUp)))
+    connected.map_err(|error| failed(tls_error(&error).unwrap_or(TlsError::ConnectionClosed)))
 }
 
 /// The host in `host:port` and `[::1]:port`.
@@ -318,25 +323,28 @@ fn host_of(addr: &str) -> &str {
 }
 
 /// The TLS error behind an I/O error, if there is one.
-pub(crate) fn why(error: &io::Error) -> Option<TlsError> {
+pub(crate) fn tls_error(error: &io::Error) -> Option<TlsError> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
-        Error::InvalidMessage(_) => TlsError::NotSpoken,
-        Error::InvalidCertificate(error) => of_certificate(error),
-        Error::AlertReceived(alert) => of_alert(*alert),
+        Error::InvalidMessage(_) => TlsError::NotTls,
+        Error::InvalidCertificate(error) => certificate_error(error),
+        Error::AlertReceived(alert) => alert_error(*alert),
         other => TlsError::Other(other.to_string()),
     })
 }
 
-fn of_certificate(error: &CertificateError) -> TlsError {
+fn certificate_error(error: &CertificateError) -> TlsError {
     const DAY: u64 = 24 * 60 * 60;
     match error {
         CertificateError::NotValidForNameContext {
             expected,
             presented,
-        } => TlsError::OtherName {
+        } => TlsError::HostnameMismatch {
             host: expected.to_str().into_owned(),
-            names: presented.iter().filter_map(|name| readable(name)).collect(),
+            names: presented
+                .iter()
+                .filter_map(|name| subject_alt_name(name))
+                .collect(),
         },
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             TlsError::UnknownAuthority
@@ -350,7 +358,7 @@ fn of_certificate(error: &CertificateError) -> TlsError {
         }
         other => match Rejection::of(other) {
             Some(Rejection::Version1) => TlsError::Version1,
-            Some(Rejection::MarkedAsCa) => TlsError::AuthorityItself,
+            Some(Rejection::MarkedAsCa) => TlsError::CaCertificate,
             Some(rejection) => TlsError::Other(format!("the broker's certificate {rejection}")),
             None => TlsError::Other(format!("its certificate cannot be used: {other:?}")),
         },
@@ -358,7 +366,7 @@ fn of_certificate(error: &CertificateError) -> TlsError {
 }
 
 /// `DnsName("kafka-1")` as `kafka-1`. Names for other purposes than finding a host are left out.
-fn readable(name: &str) -> Option<String> {
+fn subject_alt_name(name: &str) -> Option<String> {
     let name = name
         .strip_prefix("DnsName(")
         .or_else(|| name.strip_prefix("IpAddress("))?;
@@ -366,7 +374,7 @@ fn readable(name: &str) -> Option<String> {
 }
 
 /// Explains the alert with which a broker rejected this client.
-fn of_alert(alert: AlertDescription) -> TlsError {
+fn alert_error(alert: AlertDescription) -> TlsError {
     use AlertDescription as Alert;
     TlsError::Refused(match alert {
         Alert::CertificateRequired | Alert::NoCertificate => {
@@ -403,10 +411,13 @@ mod tests {
 
     #[test]
     fn names_are_shown_as_people_write_them() {
-        assert_eq!(readable("DnsName(\"a.b\")").as_deref(), Some("a.b"));
-        assert_eq!(readable("IpAddress(10.0.0.1)").as_deref(), Some("10.0.0.1"));
+        assert_eq!(subject_alt_name("DnsName(\"a.b\")").as_deref(), Some("a.b"));
         assert_eq!(
-            readable("UniformResourceIdentifier(\"logd://broker/a\")"),
+            subject_alt_name("IpAddress(10.0.0.1)").as_deref(),
+            Some("10.0.0.1")
+        );
+        assert_eq!(
+            subject_alt_name("UniformResourceIdentifier(\"logd://broker/a\")"),
             None
         );
     }
@@ -418,10 +429,10 @@ mod tests {
         assert!(missing.contains("ca.crt"), "{missing}");
         let file = folder.path().join("store.jks");
         std::fs::write(&file, [0xfe, 0xed, 0xfe, 0xed, 0, 0, 0, 2]).unwrap();
-        let said = Tls::read(&file).unwrap_err().to_string();
+        let message = Tls::read(&file).unwrap_err().to_string();
         assert!(
-            said.contains("store.jks: ") && said.contains("keytool"),
-            "{said}"
+            message.contains("store.jks: ") && message.contains("keytool"),
+            "{message}"
         );
     }
 }

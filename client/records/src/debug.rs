@@ -16,10 +16,10 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use logctl_common::output::Format;
-use logd_storage::inspect::{Directory, IfRunning};
+use logd_storage::inspect::{DataDirectory, IfRunning};
 use logd_storage::vfs::{RealFs, Vfs};
 use logd_storage::{LogKey, OpenError};
-use print::Printer;
+use print::LinePrinter;
 
 #[derive(Debug, Subcommand)]
 pub enum DebugCommand {
@@ -60,8 +60,8 @@ pub struct VerifyOptions {
 
 /// The result of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Sound,
+pub(crate) enum Integrity {
+    Intact,
     Damaged,
 }
 
@@ -73,15 +73,15 @@ pub(crate) fn run(
     command: DebugCommand,
     format: Format,
     out: &mut impl Write,
-) -> anyhow::Result<Verdict> {
-    let mut printer = Printer::new(format, out);
+) -> anyhow::Result<Integrity> {
+    let mut printer = LinePrinter::new(format, out);
     let done = match command {
         DebugCommand::Dump(options) => dump::run(&options, &mut printer),
         DebugCommand::Verify(options) => verify::run(&options, &mut printer),
     };
-    match done.and_then(|verdict| Ok(printer.finish().map(|()| verdict)?)) {
+    match done.and_then(|integrity| Ok(printer.finish().map(|()| integrity)?)) {
         // The reader has closed the pipe, which is no failure.
-        Err(error) if is_broken_pipe(&error) => Ok(Verdict::Sound),
+        Err(error) if is_broken_pipe(&error) => Ok(Integrity::Intact),
         other => other,
     }
 }
@@ -95,12 +95,12 @@ fn disk() -> Arc<dyn Vfs> {
     Arc::new(RealFs)
 }
 
-fn open(path: &Path, running: bool) -> anyhow::Result<Directory> {
+fn open(path: &Path, running: bool) -> anyhow::Result<DataDirectory> {
     let if_running = match running {
         true => IfRunning::ReadAnyway,
         false => IfRunning::Refuse,
     };
-    Directory::open(disk(), path, if_running).map_err(|error| match error {
+    DataDirectory::open(disk(), path, if_running).map_err(|error| match error {
         OpenError::Locked { path } => anyhow!(
             "{} is in use by a running broker: stop it, or read anyway with --running",
             path.display()

@@ -38,8 +38,8 @@ pub fn bench(context: &Context, action: bench::Action) -> CommandFuture<'_> {
 /// Blocks on the disk.
 pub fn debug(context: &Context, action: debug::DebugCommand) -> Result<Exit, Failure> {
     match debug::run(action, context.out.format, &mut std::io::stdout().lock()) {
-        Ok(debug::Verdict::Sound) => Ok(Exit::Done),
-        Ok(debug::Verdict::Damaged) => Ok(Exit::CheckFailed),
+        Ok(debug::Integrity::Intact) => Ok(Exit::Done),
+        Ok(debug::Integrity::Damaged) => Ok(Exit::CheckFailed),
         Err(error) => Err(Failure::new(Exit::Failed, format!("{error:#}"))),
     }
 }

@@ -11,7 +11,7 @@ use std::io::{self, BufRead, Read};
 
 use bytes::{Buf, Bytes};
 use encoding_rs::Encoding;
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 use tokio::sync::mpsc;
 
 use crate::csv_quotes::{CsvQuotes, LineBreak};
@@ -32,12 +32,12 @@ const CHUNK_BYTES: usize = 64 << 10;
 pub struct Line {
     /// Counted from 1.
     pub number: u64,
-    pub text: Result<Bytes, Unfit>,
+    pub text: Result<Bytes, LineError>,
 }
 
 /// Why a line cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum LineError {
     /// The line had this many bytes.
     TooLong(usize),
     /// The input ended between quotation marks.
@@ -47,7 +47,7 @@ pub enum Unfit {
 }
 
 /// Where lines come from.
-pub enum Source {
+pub enum LineSource {
     /// It can be read twice.
     File(File),
     Stream(Box<dyn Read + Send>),
@@ -55,7 +55,7 @@ pub enum Source {
 
 /// The options for reading lines.
 #[derive(Clone, Copy, Debug)]
-pub struct Reading {
+pub struct LineOptions {
     /// The longest line.
     pub bytes_max: usize,
     /// Every byte as it is.
@@ -63,22 +63,22 @@ pub struct Reading {
     /// What text without a byte order mark is written in.
     pub encoding: Option<&'static Encoding>,
     /// Says what is changed.
-    pub out: Out,
+    pub out: OutputWriter,
 }
 
 /// Reads on a thread of its own, since a pipe may be silent for ever; the process does not wait
 /// for it. With `csv`, a line break between quotation marks does not end a line.
 pub fn spawn(
-    source: Source,
-    reading: Reading,
+    source: LineSource,
+    reading: LineOptions,
     csv: Option<CsvQuotes>,
 ) -> mpsc::Receiver<io::Result<Vec<Line>>> {
     let ahead = AHEAD_BYTES / reading.bytes_max.max(1);
     let (send, receive) = mpsc::channel(ahead.clamp(1, CHUNKS));
     std::thread::spawn(move || {
         let mut source: Box<dyn Read> = match source {
-            Source::File(file) => Box::new(file),
-            Source::Stream(stream) => stream,
+            LineSource::File(file) => Box::new(file),
+            LineSource::Stream(stream) => stream,
         };
         if !reading.exact {
             source = Box::new(Text::new(source, reading.encoding, reading.out));
@@ -113,20 +113,20 @@ enum LoneCr {
 
 struct Lines<R> {
     reader: R,
-    reading: Reading,
+    reading: LineOptions,
     number: u64,
     quotes: Option<CsvQuotes>,
     /// The number of quoted line breaks in the current line.
-    held: u64,
+    quoted_line_breaks: u64,
     /// The start of a line whose end has not arrived, and its length so far.
-    begun: Vec<u8>,
-    begun_bytes: usize,
+    partial: Vec<u8>,
+    partial_bytes: usize,
     lone_cr: LoneCr,
     has_noted_crlf: bool,
 }
 
 impl<R: BufRead> Lines<R> {
-    fn new(reader: R, reading: Reading, quotes: Option<CsvQuotes>) -> Lines<R> {
+    fn new(reader: R, reading: LineOptions, quotes: Option<CsvQuotes>) -> Lines<R> {
         Lines {
             reader,
             reading,
@@ -135,10 +135,10 @@ impl<R: BufRead> Lines<R> {
                 false => LoneCr::IsData,
             },
             quotes,
-            held: 0,
+            quoted_line_breaks: 0,
             number: 0,
-            begun: Vec::new(),
-            begun_bytes: 0,
+            partial: Vec::new(),
+            partial_bytes: 0,
             has_noted_crlf: false,
         }
     }
@@ -152,7 +152,7 @@ impl<R: BufRead> Lines<R> {
             };
             let bytes = arrived.len();
             if bytes == 0 {
-                if self.begun_bytes == 0 {
+                if self.partial_bytes == 0 {
                     return Ok(Vec::new());
                 }
                 // Nothing has ended this line, so a CR in it is the line's own.
@@ -162,8 +162,8 @@ impl<R: BufRead> Lines<R> {
                     .as_mut()
                     .and_then(|quotes| quotes.advance(b'\n'))
                 {
-                    Some(LineBreak::Quoted) => rest.text = Err(Unfit::OpenQuote),
-                    Some(LineBreak::Ambiguous) => rest.text = Err(Unfit::AmbiguousQuote),
+                    Some(LineBreak::Quoted) => rest.text = Err(LineError::OpenQuote),
+                    Some(LineBreak::Ambiguous) => rest.text = Err(LineError::AmbiguousQuote),
                     Some(LineBreak::Unquoted) | None => {}
                 }
                 return Ok(vec![rest]);
@@ -183,20 +183,20 @@ impl<R: BufRead> Lines<R> {
         loop {
             self.skip_rest_of_line_end(&mut rest);
             let Some((length, line_break)) = self.find_end(&rest) else {
-                self.begin(&rest);
+                self.extend_partial(&rest);
                 return lines;
             };
             let text = rest.split_to(length);
             let end = rest.get_u8();
-            let mut line = if self.begun_bytes == 0 && length <= self.reading.bytes_max {
+            let mut line = if self.partial_bytes == 0 && length <= self.reading.bytes_max {
                 let (number, text) = (self.count(), Ok(text));
                 Line { number, text }
             } else {
-                self.begin(&text);
+                self.extend_partial(&text);
                 self.finish()
             };
             if line_break == LineBreak::Ambiguous {
-                line.text = Err(Unfit::AmbiguousQuote);
+                line.text = Err(LineError::AmbiguousQuote);
             }
             if let Ok(text) = &mut line.text {
                 self.strip_cr(text);
@@ -242,7 +242,7 @@ impl<R: BufRead> Lines<R> {
         for (at, byte) in arrived.iter().enumerate() {
             match quotes.advance(*byte) {
                 None => {}
-                Some(LineBreak::Quoted) => self.held += u64::from(*byte == b'\n'),
+                Some(LineBreak::Quoted) => self.quoted_line_breaks += u64::from(*byte == b'\n'),
                 Some(_) if *byte == b'\r' && self.lone_cr == LoneCr::IsData => {}
                 Some(line_break) => return Some((at, line_break)),
             }
@@ -253,7 +253,7 @@ impl<R: BufRead> Lines<R> {
     /// Returns the number of the completed line, or of its first line if it spans several.
     fn count(&mut self) -> u64 {
         let number = self.number + 1;
-        self.number = number + std::mem::take(&mut self.held);
+        self.number = number + std::mem::take(&mut self.quoted_line_breaks);
         number
     }
 
@@ -272,21 +272,21 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    fn begin(&mut self, part: &[u8]) {
-        self.begun_bytes = self.begun_bytes.saturating_add(part.len());
-        if self.begun_bytes <= self.reading.bytes_max {
-            self.begun.extend_from_slice(part);
+    fn extend_partial(&mut self, part: &[u8]) {
+        self.partial_bytes = self.partial_bytes.saturating_add(part.len());
+        if self.partial_bytes <= self.reading.bytes_max {
+            self.partial.extend_from_slice(part);
         }
     }
 
     fn finish(&mut self) -> Line {
-        let bytes = std::mem::take(&mut self.begun_bytes);
-        let text = Bytes::from(std::mem::take(&mut self.begun));
+        let bytes = std::mem::take(&mut self.partial_bytes);
+        let text = Bytes::from(std::mem::take(&mut self.partial));
         Line {
             number: self.count(),
             text: match bytes <= self.reading.bytes_max {
                 true => Ok(text),
-                false => Err(Unfit::TooLong(bytes)),
+                false => Err(LineError::TooLong(bytes)),
             },
         }
     }
@@ -299,11 +299,11 @@ mod tests {
 
     /// Reads with a buffer of so many bytes, which is how a pipe's arrivals are cut.
     fn read(text: &str, buffer: usize, bytes_max: usize, csv: Option<CsvQuotes>) -> Vec<Line> {
-        let reading = Reading {
+        let reading = LineOptions {
             bytes_max,
             exact: false,
             encoding: None,
-            out: Out {
+            out: OutputWriter {
                 format: Format::Table,
                 quiet: true,
             },
@@ -321,14 +321,14 @@ mod tests {
             assert_eq!(line.number, number);
             match line.text {
                 Ok(text) => Ok(String::from_utf8(text.to_vec()).unwrap()),
-                Err(Unfit::TooLong(bytes)) => Err(bytes),
+                Err(LineError::TooLong(bytes)) => Err(bytes),
                 Err(unfit) => panic!("these are lines: {unfit:?}"),
             }
         });
         texts.collect()
     }
 
-    fn assert_rows(text: &str, expected: &[(u64, Result<&'static str, Unfit>)]) {
+    fn assert_rows(text: &str, expected: &[(u64, Result<&'static str, LineError>)]) {
         let expected = Vec::from_iter(expected.iter().map(|(number, text)| Line {
             number: *number,
             text: text.map(Bytes::from),
@@ -376,11 +376,11 @@ mod tests {
                 (1, Ok("a,b")),
                 (2, Ok("1,\"x\ny \"\"z\"\"\r\n\"")),
                 (5, Ok("2,")),
-                (6, Err(Unfit::OpenQuote)),
+                (6, Err(LineError::OpenQuote)),
             ],
         );
         for text in ["a\n1^\"x\n", "a\n1^\"x"] {
-            assert_rows(text, &[(1, Ok("a")), (2, Err(Unfit::AmbiguousQuote))]);
+            assert_rows(text, &[(1, Ok("a")), (2, Err(LineError::AmbiguousQuote))]);
         }
     }
 

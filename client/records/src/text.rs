@@ -5,7 +5,7 @@
 use std::io::{self, Read};
 
 use encoding_rs::{Encoding, UTF_8};
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 use logd_text::Stream;
 
 /// A name of an encoding, such as `windows-1252`.
@@ -17,12 +17,12 @@ pub fn encoding(name: &str) -> Result<&'static Encoding, String> {
 pub struct Text<R> {
     stream: Stream<R>,
     /// Taken when the conversion is reported.
-    out: Option<Out>,
+    out: Option<OutputWriter>,
 }
 
 impl<R: Read> Text<R> {
     /// `named`: the encoding of input without a byte order mark.
-    pub fn new(source: R, named: Option<&'static Encoding>, out: Out) -> Text<R> {
+    pub fn new(source: R, named: Option<&'static Encoding>, out: OutputWriter) -> Text<R> {
         Text {
             stream: Stream::new(source, named),
             out: Some(out),

@@ -54,7 +54,7 @@ impl From<&str> for Rejection {
 impl Rejection {
     /// Puts the start of a sentence before the reason.
     #[must_use]
-    pub fn after(self, start: &str) -> Rejection {
+    pub fn with_prefix(self, start: &str) -> Rejection {
         let reason = format!("{start} {}", self.reason);
         Rejection { reason, ..self }
     }

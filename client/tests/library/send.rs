@@ -28,7 +28,7 @@ macro_rules! sent {
 fn every_future_can_be_sent_to_another_thread() {
     let _ = |delivery: Delivery| sent(delivery);
     let _ = |confirmation: logd_client::Confirmation| sent(confirmation);
-    let held = sent! {
+    let checked = sent! {
         ClientBuilder { connect() }
         Tls { connect(addr, protocol, timeout) }
         Login { http_credentials(timeout) }
@@ -38,31 +38,31 @@ fn every_future_can_be_sent_to_another_thread() {
             describe_topic(name)
             create_topic(topic)
             delete_topic(name)
-            offsets(partitions, at)
+            list_offsets(partitions, at)
             list_groups()
             describe_group(id)
             record_timestamps(positions)
-            group_offsets(id)
-            set_group_offsets(id, offsets)
+            list_group_offsets(id)
+            alter_group_offsets(id, offsets)
             delete_group(id)
             delete_group_offsets(id, partitions)
-            group_settings(id)
-            alter_group_settings(id, changes)
-            broker_setting(node, name)
-            broker_settings(node)
-            alter_broker_settings(node, changes, validate_only)
-            topic_settings(topic)
-            alter_topic_settings(topic, changes, validate_only)
-            add_partitions(topic, total, validate_only)
+            describe_group_configs(id)
+            alter_group_configs(id, changes)
+            describe_broker_config(node, name)
+            describe_broker_configs(node)
+            alter_broker_configs(node, changes, validate_only)
+            describe_topic_configs(topic)
+            alter_topic_configs(topic, changes, validate_only)
+            create_partitions(topic, total, validate_only)
             delete_records(topic, before)
-            replica_sizes(topics, patience)
-            acls()
+            replica_sizes(topics, timeout)
+            describe_acls()
             create_acls(acls)
             delete_acls(acls)
-            users()
-            set_user(name, password)
+            list_users()
+            upsert_user(name, password)
             delete_user(name)
-            quotas()
+            describe_quotas()
             set_quota(quota)
             merge_quota(quota)
             list_transactions()
@@ -108,11 +108,15 @@ fn every_future_can_be_sent_to_another_thread() {
         "Session::try_lock",
         "Election::campaign",
     ];
-    let held: BTreeSet<String> = held.into_iter().chain(generic).map(str::to_owned).collect();
+    let checked: BTreeSet<String> = checked
+        .into_iter()
+        .chain(generic)
+        .map(str::to_owned)
+        .collect();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
     let mut public = BTreeSet::new();
     futures_in(&sources, &public_types(), &mut public);
-    assert_eq!(public, held, "the table above names every public future");
+    assert_eq!(public, checked, "the table above names every public future");
 }
 
 /// The library's public types, from its re-exports.

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::sync::mpsc;
 
 use crate::broker::Broker;
-use crate::ended::PATIENCE;
+use crate::command_output::DEADLINE;
 
 #[test]
 fn consume_and_tail_read_an_added_partition_from_its_start() {
@@ -21,7 +21,7 @@ fn consume_and_tail_read_an_added_partition_from_its_start() {
                 .map_while(Result::ok)
                 .try_for_each(|line| sender.send(line))
         });
-        assert_eq!(lines.recv_timeout(PATIENCE).as_deref(), Ok("old"));
+        assert_eq!(lines.recv_timeout(DEADLINE).as_deref(), Ok("old"));
         (child, lines)
     });
     broker
@@ -31,7 +31,7 @@ fn consume_and_tail_read_an_added_partition_from_its_start() {
         .run_with(&["produce", "t", "-p", "1"], "new\n")
         .code(0);
     let received = readers.map(|(mut child, lines)| {
-        let line = lines.recv_timeout(PATIENCE);
+        let line = lines.recv_timeout(DEADLINE);
         child.kill().expect("the reader is killed");
         child.wait().expect("the reader exits");
         line.unwrap_or_default()

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::authorization::{ADMIN, PASSWORD, SecuredBroker};
 use crate::broker::Broker;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 const FILE: &str = r#"
 [[topics]]
@@ -35,7 +35,7 @@ produce = "1MiB"
 "#;
 
 /// Each change as `ACTION KIND NAME`.
-fn changes(ended: &Ended) -> Vec<String> {
+fn changes(ended: &CommandOutput) -> Vec<String> {
     let report = ended.json();
     let changes = report["changes"].as_array().expect("changes").iter();
     let words = |change: &Value| {
@@ -159,7 +159,7 @@ fn without_scram_a_password_is_rewritten_but_is_no_difference() {
         ]
         .concat();
         let child = broker.command(&line).env("ANN", "secret").spawn();
-        Ended::of(child.expect("logctl runs"), &line)
+        CommandOutput::wait(child.expect("logctl runs"), &line)
     };
     assert_eq!(changes(apply(&[]).code(0)), ["create user ann"]);
     let diff = apply(&["--diff"]);

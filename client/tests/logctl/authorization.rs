@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::broker::Broker;
 use crate::ca;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 /// A broker with TLS, SCRAM and ACLs, and client certificates for `admin` (a super user) and `ann`.
 pub struct SecuredBroker {
@@ -41,7 +41,7 @@ impl SecuredBroker {
         SecuredBroker { broker, home }
     }
 
-    pub fn run(&self, credentials: &str, line: &str) -> Ended {
+    pub fn run(&self, credentials: &str, line: &str) -> CommandOutput {
         let line = format!(
             "{line} {credentials} -o json --brokers {}",
             self.broker.addr
@@ -82,7 +82,7 @@ fn describe_and_alter_on_the_cluster_are_enough_for_an_operator() {
 }
 
 #[test]
-fn a_password_user_is_told_that_the_admin_api_needs_a_certificate() {
+fn the_admin_api_rejects_a_password_user_and_names_the_missing_certificate() {
     let broker = SecuredBroker::start();
     let created = broker.admin("user set ann --new-password-file password");
     assert_eq!(created, json!({"user": "ann", "status": "set"}));

@@ -10,10 +10,10 @@ use tempfile::TempDir;
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 use crate::objects::until;
 
-fn run(broker: &Broker, line: &str) -> Ended {
+fn run(broker: &Broker, line: &str) -> CommandOutput {
     broker.run(&line.split(' ').collect::<Vec<_>>())
 }
 
@@ -103,14 +103,14 @@ fn a_topic_is_backed_up_restored_and_verified() {
     let damaged = run(&broker, "backup verify orders");
     assert!(damaged.code(6).out.contains("1 damaged"), "{damaged:?}");
 
-    let health = Ended::showing("the restore of stuck", || run(&broker, "cluster health"));
+    let health = CommandOutput::poll_for("the restore of stuck", || run(&broker, "cluster health"));
     assert!(!health.err.contains("partition recover"), "{health:?}");
     run(&broker, "backup verify stuck")
         .code(6)
         .says("the restore of stuck has not finished");
     run(&broker, "backup skip-damaged stuck").code(2);
     run(&broker, "backup skip-damaged stuck --accept-data-loss").code(0);
-    Ended::showing("stuck/0: offsets 0 to", || run(&broker, "backup status"));
+    CommandOutput::poll_for("stuck/0: offsets 0 to", || run(&broker, "backup status"));
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn the_backup_is_incomplete_while_a_transaction_is_open() {
                 .err
                 .contains("orders/0 from offset 3")
         });
-        Ended::showing("an open transaction holds back offset 3", || {
+        CommandOutput::poll_for("an open transaction holds back offset 3", || {
             run(&broker, "topic describe orders")
         });
         transaction.commit().await.expect("it commits");
@@ -190,9 +190,9 @@ fn a_failing_bucket_fails_the_backup_but_not_the_health_check() {
             .err
             .contains("orders/0: failing")
     });
-    Ended::showing("remote    warn", || run(&broker, "cluster health"));
+    CommandOutput::poll_for("remote    warn", || run(&broker, "cluster health"));
     run(&broker, "cluster health --wait healthy").code(0);
-    Ended::showing("remote: `logctl backup status`", || run(&broker, "doctor"));
+    CommandOutput::poll_for("remote: `logctl backup status`", || run(&broker, "doctor"));
 
     fs::remove_file(&bucket).expect("it is removed");
     fs::rename(&moved, &bucket).expect("it moves");
@@ -539,7 +539,7 @@ fn verify_and_restore_continue_after_a_bucket_error_and_a_deleted_topic() {
 
     make_unreadable();
     run(&broker, "topic restore orders --as copy --no-wait").code(0);
-    Ended::showing("the restore of copy continues", || {
+    CommandOutput::poll_for("the restore of copy continues", || {
         run(&broker, "backup status")
     });
     // A restore that started over would need it again.
@@ -591,7 +591,7 @@ fn a_topic_that_is_neither_uploaded_nor_excluded_fails_the_backup_and_the_restor
     }
     let status = run(&lost, "backup status -o json").code(0).json();
     assert_eq!(status["complete"], false, "{status}");
-    Ended::showing("remote    warn", || run(&lost, "cluster health"));
+    CommandOutput::poll_for("remote    warn", || run(&lost, "cluster health"));
 
     let url = status["url"].as_str().expect("a URL");
     let restore = format!("cluster restore --from {url} --timeout 3m");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use logd::config::start::{Config, load};
 use logd::node::Node;
 
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 /// A broker with its own ports and data directory.
 pub struct Broker {
@@ -61,17 +61,17 @@ impl Broker {
     }
 
     /// Runs a command with an empty stdin.
-    pub fn run(&self, line: &[&str]) -> Ended {
+    pub fn run(&self, line: &[&str]) -> CommandOutput {
         self.run_with(line, "")
     }
 
-    pub fn run_with(&self, line: &[&str], stdin: &str) -> Ended {
+    pub fn run_with(&self, line: &[&str], stdin: &str) -> CommandOutput {
         let mut child = self.spawn(line);
         let mut pipe = child.stdin.take().expect("its stdin");
         // A command that does not read its input may have exited already.
         pipe.write_all(stdin.as_bytes()).ok();
         drop(pipe);
-        Ended::of(child, line)
+        CommandOutput::wait(child, line)
     }
 }
 

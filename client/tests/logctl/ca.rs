@@ -16,12 +16,12 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
-use crate::ended::Ended;
-use crate::pretender;
+use crate::command_output::CommandOutput;
+use crate::fake_broker;
 
 /// Runs a command in `folder`, which is also its home directory.
-pub fn run(folder: &Path, line: &[&str]) -> Ended {
-    Ended::of(spawn(folder, line), line)
+pub fn run(folder: &Path, line: &[&str]) -> CommandOutput {
+    CommandOutput::wait(spawn(folder, line), line)
 }
 
 fn spawn(folder: &Path, line: &[&str]) -> Child {
@@ -41,18 +41,19 @@ fn broker(folder: &Path) -> String {
     let provider = Arc::new(ring::default_provider());
     let mut trusted = RootCertStore::empty();
     trusted.add_parsable_certificates(certificates("ca.crt"));
-    let asking = WebPkiClientVerifier::builder_with_provider(trusted.into(), Arc::clone(&provider));
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(trusted.into(), Arc::clone(&provider));
     let config = ServerConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions();
     let config = config.expect("versions");
-    let config = config.with_client_cert_verifier(asking.build().expect("a verifier"));
+    let config = config.with_client_cert_verifier(verifier.build().expect("a verifier"));
     let key = pem::private_key(&file("tls.key")).expect("a key");
     let config = config.with_single_cert(certificates("tls.crt"), key);
-    pretender::secure(Arc::new(config.expect("a pair")))
+    fake_broker::secure(Arc::new(config.expect("a pair")))
 }
 
 #[test]
-fn a_broker_and_a_user_know_each_other_by_their_certificates() {
+fn a_broker_and_a_user_authenticate_each_other_by_certificate() {
     let folder = tempfile::tempdir().expect("a folder");
     let run = |line: &[&str]| run(folder.path(), line);
     run(&["ca", "init", "pki"]).code(0);

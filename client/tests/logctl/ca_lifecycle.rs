@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::broker::Broker;
 use crate::ca;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 const FILES: [(&str, &str); 4] = [
     ("tls.cert_file", "127.0.0.1/tls.crt"),
@@ -43,18 +43,18 @@ impl Site {
         fs::read_to_string(self.path(name)).expect("a file")
     }
 
-    fn run(&self, line: &str) -> Ended {
+    fn run(&self, line: &str) -> CommandOutput {
         ca::run(self.home.path(), &Vec::from_iter(line.split(' ')))
     }
 
-    fn run_as(&self, holder: &str, line: &str) -> Ended {
+    fn run_as(&self, holder: &str, line: &str) -> CommandOutput {
         self.run(&format!(
             "{line} --tls {holder} --brokers {}",
             self.broker.as_ref().expect("a broker").addr
         ))
     }
 
-    fn admin(&self, line: &str) -> Ended {
+    fn admin(&self, line: &str) -> CommandOutput {
         self.run_as("pki/admin", line)
     }
 
@@ -93,7 +93,7 @@ impl Site {
 }
 
 /// A check has failed, and its table shows these findings.
-fn assert_finds(ended: &Ended, findings: &[&str]) {
+fn assert_finds(ended: &CommandOutput, findings: &[&str]) {
     assert!(
         findings
             .iter()

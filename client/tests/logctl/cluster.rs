@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use serde_json::Value;
 use tokio::net::TcpSocket;
 
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 /// The maximum number of brokers in a test's cluster.
 pub const NODES: u16 = 4;
@@ -37,8 +37,8 @@ impl Cluster {
         self.folder.path().join("cluster")
     }
 
-    pub fn run(&self, line: &[&str]) -> Ended {
-        Ended::of(self.spawn(line), line)
+    pub fn run(&self, line: &[&str]) -> CommandOutput {
+        CommandOutput::wait(self.spawn(line), line)
     }
 
     pub fn spawn(&self, line: &[&str]) -> Child {
@@ -63,13 +63,13 @@ impl Cluster {
     }
 
     /// Runs a `logctl dev` subcommand on this cluster.
-    pub fn dev(&self, line: &[&str]) -> Ended {
+    pub fn dev(&self, line: &[&str]) -> CommandOutput {
         let home = self.home();
         let dir = ["--dir", home.to_str().expect("UTF-8")];
         self.run(&[&["dev"], line, &dir].concat())
     }
 
-    pub fn up(&self, line: &[&str]) -> Ended {
+    pub fn up(&self, line: &[&str]) -> CommandOutput {
         let port = self.base_port.to_string();
         self.dev(&[&["up", "--base-port", &port], line].concat())
     }

@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::broker::Broker;
 use crate::ca;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 /// A broker with TLS, PLAIN and SCRAM, a certificate for `admin`, and a password for `ann`.
 struct Setup {
@@ -37,7 +37,7 @@ impl Setup {
         Setup { broker, home }
     }
 
-    fn list(&self, properties: &str, flags: &[&str]) -> Ended {
+    fn list(&self, properties: &str, flags: &[&str]) -> CommandOutput {
         let text = format!(
             "\u{feff}bootstrap.servers = {}\n{properties}",
             self.broker.addr

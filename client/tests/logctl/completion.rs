@@ -4,7 +4,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 /// What a shell prints after a script, which finds logctl in `$LOGCTL`.
 fn printed(shell: &str, arguments: &[&str], script: &str) -> String {
@@ -22,7 +22,11 @@ fn printed(shell: &str, arguments: &[&str], script: &str) -> String {
             "{shell} is missing, so its completion is NOT tested ({error}): apt-get install {shell}"
         )
     });
-    Ended::of(child, &[shell]).code(0).err("").out.clone()
+    CommandOutput::wait(child, &[shell])
+        .code(0)
+        .err("")
+        .out
+        .clone()
 }
 
 #[test]
@@ -36,8 +40,8 @@ fn bash_completes() {
         _logctl logctl cr topic
         echo "${COMPREPLY[@]}"
     "#;
-    let said = printed("bash", &["--norc", "--noprofile", "-c"], script);
-    assert_eq!(said, "create\n");
+    let output = printed("bash", &["--norc", "--noprofile", "-c"], script);
+    assert_eq!(output, "create\n");
 }
 
 #[test]
@@ -47,8 +51,8 @@ fn fish_completes() {
         $LOGCTL completion fish | source
         complete -C "logctl topic cr"
     "#;
-    let said = printed("fish", &["--no-config", "-c"], script);
-    assert!(said.starts_with("create\t"), "{said:?}");
+    let output = printed("fish", &["--no-config", "-c"], script);
+    assert!(output.starts_with("create\t"), "{output:?}");
 }
 
 /// zsh completes only in an interactive shell, so one zsh types into another. A shell function
@@ -65,6 +69,6 @@ fn zsh_completes() {
         zpty -r -m typist line '*became: topic*'$'\n'
         print -r -- "$line"
     "#;
-    let said = printed("zsh", &["-f", "-c"], script);
-    assert!(said.contains("became: topic create"), "{said:?}");
+    let output = printed("zsh", &["-f", "-c"], script);
+    assert!(output.contains("became: topic create"), "{output:?}");
 }

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use crate::broker::Broker;
-use crate::ended::PATIENCE;
+use crate::command_output::DEADLINE;
 
 #[derive(Debug)]
 pub struct Page {
@@ -60,14 +60,14 @@ fn complete(request: impl Fn() -> Page) -> Page {
     until(request, |page| !page.is_incomplete())
 }
 
-fn until(request: impl Fn() -> Page, is_wanted: impl Fn(&Page) -> bool) -> Page {
+fn until(request: impl Fn() -> Page, is_ready: impl Fn(&Page) -> bool) -> Page {
     let begun = Instant::now();
     loop {
         let page = request();
-        if is_wanted(&page) {
+        if is_ready(&page) {
             return page;
         }
-        assert!(begun.elapsed() < PATIENCE, "{page:?}");
+        assert!(begun.elapsed() < DEADLINE, "{page:?}");
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -75,7 +75,7 @@ fn until(request: impl Fn() -> Page, is_wanted: impl Fn(&Page) -> bool) -> Page 
 fn request(broker: &Broker, method: &str, path: &str, form: &str) -> Page {
     let address = broker.node.as_ref().expect("it runs").bound().admin;
     let mut socket = TcpStream::connect(address).expect("a connection");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(DEADLINE)).expect("a timeout");
     let request = format!(
         "{method} /console{path} HTTP/1.0\r\nHost: {address}\r\n\
          Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
-use crate::ended::PATIENCE;
+use crate::command_output::DEADLINE;
 
 #[test]
 fn a_broker_outlives_its_command_a_kill_and_a_stop() {
@@ -110,7 +110,7 @@ fn answers_ruok(address: &str) -> bool {
     let Ok(mut socket) = TcpStream::connect(address) else {
         return false;
     };
-    socket.set_read_timeout(Some(PATIENCE)).expect("an option");
+    socket.set_read_timeout(Some(DEADLINE)).expect("an option");
     socket.write_all(b"ruok").expect("it is sent");
     std::io::read_to_string(socket).is_ok_and(|answer| answer == "imok")
 }
@@ -203,7 +203,7 @@ fn three_brokers_lose_one_and_go_on() {
 }
 
 #[test]
-fn what_keeps_a_broker_from_starting_is_said() {
+fn the_cause_of_a_failed_start_is_reported() {
     let mut cluster = Cluster::new();
     let nowhere = cluster.up(&["-n", "1", "--logd", "/nowhere/logd"]);
     nowhere.code(3).says("cannot use /nowhere/logd as logd");
@@ -269,7 +269,7 @@ fn a_broker_that_takes_long_goes_on_and_an_interrupted_start_is_undone() {
     let up = command.stderr(Stdio::piped()).spawn().expect("logctl runs");
     let begun = Instant::now();
     while cluster.states() != ["starting"] {
-        assert!(begun.elapsed() < PATIENCE, "it does not start");
+        assert!(begun.elapsed() < DEADLINE, "it does not start");
         std::thread::sleep(Duration::from_millis(10));
     }
     crate::everyday::signal(&up, "-INT");
@@ -287,17 +287,17 @@ fn a_log_is_followed_until_its_reader_goes() {
         .args(["dev", "logs", "-f", "-n", "1", "--dir"])
         .arg(cluster.home());
     let mut following = command.stdout(Stdio::piped()).spawn().expect("logctl runs");
-    let mut said = BufReader::new(following.stdout.take().expect("its stdout"));
+    let mut stdout = BufReader::new(following.stdout.take().expect("its stdout"));
     let (lines, line) = mpsc::channel();
     std::thread::spawn(move || {
         let mut line = String::new();
-        while said.read_line(&mut line).is_ok_and(|bytes| bytes > 0) {
+        while stdout.read_line(&mut line).is_ok_and(|bytes| bytes > 0) {
             if lines.send(std::mem::take(&mut line)).is_err() {
                 return;
             }
         }
     });
-    let next = || line.recv_timeout(PATIENCE).expect("a line");
+    let next = || line.recv_timeout(DEADLINE).expect("a line");
     next();
     cluster.dev(&["kill", "1", "--signal", "TERM"]).code(0);
     while !next().contains("SIGTERM: stopping") {}
@@ -307,7 +307,7 @@ fn a_log_is_followed_until_its_reader_goes() {
     cluster.dev(&["start", "1"]).code(0);
     let begun = Instant::now();
     while following.try_wait().expect("its state").is_none() {
-        assert!(begun.elapsed() < PATIENCE, "it goes on without a reader");
+        assert!(begun.elapsed() < DEADLINE, "it goes on without a reader");
         std::thread::sleep(Duration::from_millis(10));
     }
     assert_eq!(following.wait().expect("it ended").code(), Some(0));

@@ -5,20 +5,20 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use crate::cluster::Cluster;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 use crate::objects::{until, without_aws_variables};
 
 pub type Environment = BTreeMap<String, String>;
 
 /// The variables of the `export` lines that `dev up` prints.
-pub fn exported(up: &Ended) -> Environment {
+pub fn exported(up: &CommandOutput) -> Environment {
     let lines = up.code(0).out.lines();
     let exports = lines.filter_map(|line| line.strip_prefix("  export "));
     let pairs = exports.flat_map(|line| line.split(' ').filter_map(|word| word.split_once('=')));
     pairs.map(|(a, b)| (a.to_owned(), b.to_owned())).collect()
 }
 
-pub fn run(cluster: &Cluster, environment: &Environment, line: &str) -> Ended {
+pub fn run(cluster: &Cluster, environment: &Environment, line: &str) -> CommandOutput {
     let words: Vec<_> = line.split(' ').collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_logctl"));
     let child = without_aws_variables(&mut command)
@@ -28,7 +28,7 @@ pub fn run(cluster: &Cluster, environment: &Environment, line: &str) -> Ended {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn();
-    Ended::of(child.expect("logctl runs"), &words)
+    CommandOutput::wait(child.expect("logctl runs"), &words)
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::fs;
 
 use crate::cluster::Cluster;
+use crate::command_output::CommandOutput;
 use crate::dev_s3::{exported, run};
-use crate::ended::Ended;
 use crate::objects::until;
 
 #[test]
@@ -28,19 +28,19 @@ fn a_secured_registry_takes_the_kafka_login_checks_acls_and_survives_a_broker() 
             "{line} --tls {ca} --user ann --password-file password"
         ))
     };
-    Ended::showing("[]", || ann("schema list -o json"));
+    CommandOutput::poll_for("[]", || ann("schema list -o json"));
     until("a broker that knows the user denies the subject", || {
         ann("schema show orders-value")
             .err
             .contains("an ACL is missing")
     });
     let allow = "acl allow User:ann --operation read --subject=orders-value";
-    Ended::showing(allow, || admin("security denied"));
+    CommandOutput::poll_for(allow, || admin("security denied"));
     admin(allow).code(0);
-    Ended::showing("string", || ann("schema show orders-value"));
+    CommandOutput::poll_for("string", || ann("schema show orders-value"));
     ann("schema register payments-value a.avsc").code(1);
     admin("acl allow User:ann --subject pay* --operation read,write --consume *").code(0);
-    Ended::showing("payments-value", || {
+    CommandOutput::poll_for("payments-value", || {
         ann("schema register payments-value a.avsc")
     });
     let acls = admin("acl list --subject payments-value -o json")

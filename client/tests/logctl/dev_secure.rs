@@ -5,10 +5,10 @@ use std::fs;
 use std::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::ended::PATIENCE;
+use crate::command_output::DEADLINE;
 
 #[test]
-fn a_closed_cluster_lets_in_whom_it_knows_for_what_they_may() {
+fn a_secured_cluster_authenticates_and_authorizes_its_users() {
     let cluster = Cluster::new();
     let up = cluster.up(&["--secure", "-o", "json"]).code(0).json();
     let export = up["next"][0].as_str().expect("a line to try");
@@ -68,7 +68,7 @@ fn a_closed_cluster_lets_in_whom_it_knows_for_what_they_may() {
         .count()
         < 3
     {
-        assert!(begun.elapsed() < PATIENCE, "no gossip over TLS");
+        assert!(begun.elapsed() < DEADLINE, "no gossip over TLS");
     }
     cluster.dev(&["kill", "1"]).code(0);
     assert_eq!(cluster.states(), ["down", "up", "up"]);

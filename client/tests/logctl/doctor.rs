@@ -10,12 +10,12 @@ use tokio::net::TcpSocket;
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
-use crate::ended::{Ended, PATIENCE};
+use crate::command_output::{CommandOutput, DEADLINE};
+use crate::fake_broker;
 use crate::objects::until;
-use crate::pretender;
 
 /// Runs a command that is given only the Kafka addresses.
-fn run(brokers: &str, line: &[&str]) -> Ended {
+fn run(brokers: &str, line: &[&str]) -> CommandOutput {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_logctl"));
     command
         .env_remove("LOGCTL_RPC")
@@ -23,7 +23,7 @@ fn run(brokers: &str, line: &[&str]) -> Ended {
     command.args(line).stdin(std::process::Stdio::null());
     command.stdout(std::process::Stdio::piped());
     let child = command.stderr(std::process::Stdio::piped()).spawn();
-    Ended::of(child.expect("logctl runs"), line)
+    CommandOutput::wait(child.expect("logctl runs"), line)
 }
 
 /// Runs `doctor`, checks the invariants of its report, and returns its checks.
@@ -48,7 +48,7 @@ fn finding<'a>(checks: &'a Value, name: &str) -> (&'a str, &'a str) {
 
 /// An address that refuses connections: the socket is bound, which reserves the port, but does not
 /// listen.
-fn nobody() -> (TcpSocket, String) {
+fn refusing_address() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let address = socket.local_addr().expect("an address").to_string();
@@ -101,17 +101,20 @@ fn one_broker_is_found_and_examined_by_its_kafka_address() {
 
     let named = ["--brokers", &bound.admin.to_string()];
     let checks = diagnosed(&broker.addr, &named);
-    let said = format!("{} is a web server", bound.admin);
-    assert_eq!(finding(&checks, "ports"), ("bad", said.as_str()));
+    let expected_text = format!("{} is a web server", bound.admin);
+    assert_eq!(finding(&checks, "ports"), ("bad", expected_text.as_str()));
     let checks = diagnosed(&broker.addr, &["--brokers", &bound.rpc.to_string()]);
-    let said = format!("{} is the inter-broker port", bound.rpc);
-    assert_eq!(finding(&checks, "ports"), ("bad", said.as_str()));
+    let expected_text = format!("{} is the inter-broker port", bound.rpc);
+    assert_eq!(finding(&checks, "ports"), ("bad", expected_text.as_str()));
 
     let mut client = TcpStream::connect(&broker.addr).expect("a connection");
     client.write_all(&[0x16, 3, 1, 0, 200]).expect("a hello");
     client.read_to_end(&mut Vec::new()).ok();
-    let said = "a client at 127.0.0.1 speaks TLS to broker 1";
-    assert_eq!(finding(&diagnosed(&broker.addr, &[]), "tls"), ("bad", said));
+    let expected_text = "a client at 127.0.0.1 speaks TLS to broker 1";
+    assert_eq!(
+        finding(&diagnosed(&broker.addr, &[]), "tls"),
+        ("bad", expected_text)
+    );
 }
 
 #[test]
@@ -186,7 +189,7 @@ fn three_brokers_lose_one_and_one_hangs() {
         {
             break checks;
         }
-        assert!(begun.elapsed() < PATIENCE, "nobody misses it: {checks:#}");
+        assert!(begun.elapsed() < DEADLINE, "nobody misses it: {checks:#}");
     };
     assert_eq!(
         finding(&checks, "addresses").0,
@@ -207,10 +210,10 @@ fn three_brokers_lose_one_and_one_hangs() {
 
 #[test]
 fn a_broker_that_sends_clients_to_a_wrong_address() {
-    let (_socket, address) = nobody();
+    let (_socket, address) = refusing_address();
     let mut cluster = Cluster::new();
-    let told: &'static str = address.clone().leak();
-    cluster.settings.push(("LOGD_KAFKA__ADVERTISE", told));
+    let advertised: &'static str = address.clone().leak();
+    cluster.settings.push(("LOGD_KAFKA__ADVERTISE", advertised));
     cluster.up(&["-n", "1"]).code(0);
     let checks = diagnosed(&format!("127.0.0.1:{}", cluster.base_port), &[]);
     let (state, detail) = finding(&checks, "addresses");
@@ -233,16 +236,16 @@ fn a_broker_whose_address_leads_to_another_one() {
         .to_string();
     let alias = first.addr.replace("127.0.0.1", "localhost");
     let _second = Broker::with(&[("node.seeds", &seed), ("kafka.advertise", &alias)]);
-    let said = format!("broker 2 sends clients to {alias}: another broker answers there");
+    let expected_text = format!("broker 2 sends clients to {alias}: another broker answers there");
     until("the doctor objects", || {
-        finding(&diagnosed(&first.addr, &[]), "addresses") == ("bad", &said)
+        finding(&diagnosed(&first.addr, &[]), "addresses") == ("bad", &expected_text)
     });
 }
 
 #[test]
-fn nobody_there_is_told_at_once_and_says_what_to_do() {
-    let (_socket, address) = nobody();
-    let said = format!("error: cannot reach {address} (connection refused)\n");
+fn an_unreachable_broker_is_reported_at_once_with_a_hint() {
+    let (_socket, address) = refusing_address();
+    let expected_text = format!("error: cannot reach {address} (connection refused)\n");
     for line in [
         &["cluster", "info"][..],
         &["node", "list"],
@@ -251,7 +254,7 @@ fn nobody_there_is_told_at_once_and_says_what_to_do() {
         run(&address, line)
             .code(5)
             .out("")
-            .says(&said)
+            .says(&expected_text)
             .says("--brokers");
     }
     let checks = diagnosed(&address, &[]);
@@ -260,8 +263,8 @@ fn nobody_there_is_told_at_once_and_says_what_to_do() {
 }
 
 #[test]
-fn somebody_who_hangs_costs_no_more_than_the_time_limit() {
-    let hangs = pretender::silent();
+fn a_hung_broker_costs_no_more_than_the_timeout() {
+    let hangs = fake_broker::silent();
     let briefly = ["--timeout", "500ms"];
     for line in [
         &["cluster", "info"][..],
@@ -287,10 +290,10 @@ fn somebody_who_hangs_costs_no_more_than_the_time_limit() {
 
 #[test]
 fn a_port_with_tls_is_recognised() {
-    let tls = pretender::tls();
+    let tls = fake_broker::tls();
     let checks = diagnosed(&tls, &["--timeout", "2s"]);
-    let said = format!("{tls} expects TLS");
-    assert_eq!(finding(&checks, "tls"), ("bad", said.as_str()));
+    let expected_text = format!("{tls} expects TLS");
+    assert_eq!(finding(&checks, "tls"), ("bad", expected_text.as_str()));
 }
 
 #[test]
@@ -300,7 +303,7 @@ fn at_scale_many_topics_are_listed_and_a_reader_may_go() {
         Some(program) => (program, 100_000),
         None => (env!("CARGO_BIN_EXE_logctl").into(), 10_000),
     };
-    let broker = pretender::with_topics(topics);
+    let broker = fake_broker::with_topics(topics);
     let list = |flags: &[&str]| {
         std::process::Command::new(&logctl)
             .args(["--brokers", &broker, "topic", "list"])
@@ -310,15 +313,17 @@ fn at_scale_many_topics_are_listed_and_a_reader_may_go() {
             .spawn()
             .expect("logctl runs")
     };
-    let listed = Ended::of(list(&[]), &["topic", "list"]);
+    let listed = CommandOutput::wait(list(&[]), &["topic", "list"]);
     assert_eq!(listed.code(0).out.lines().count(), topics + 1);
-    let listed = Ended::of(list(&["-o", "json"]), &["topic", "list"]);
+    let listed = CommandOutput::wait(list(&["-o", "json"]), &["topic", "list"]);
     assert_eq!(listed.code(0).json().as_array().map(Vec::len), Some(topics));
     let mut child = list(&[]);
     let mut out = child.stdout.take().expect("its stdout");
     out.read_exact(&mut [0; 5]).expect("a header");
     drop(out);
-    Ended::of(child, &["topic", "list"]).code(0).err("");
+    CommandOutput::wait(child, &["topic", "list"])
+        .code(0)
+        .err("");
 }
 
 #[test]
@@ -345,14 +350,15 @@ fn a_benchmark_that_is_ended_does_not_wait_for_a_broker_that_stores_nothing() {
     let child = command.spawn().expect("logctl runs");
     let begun = Instant::now();
     let offsets = ["topic", "describe", "load", "-o", "json"];
-    let is_storing = |told: &Value| told[0]["partitions"][0]["end_offset"].as_i64() > Some(1);
+    let is_storing =
+        |described: &Value| described[0]["partitions"][0]["end_offset"].as_i64() > Some(1);
     while !is_storing(&serde_json::from_str(&cluster.run(&offsets).out).unwrap_or_default()) {
-        assert!(begun.elapsed() < PATIENCE, "it stores nothing");
+        assert!(begun.elapsed() < DEADLINE, "it stores nothing");
         std::thread::sleep(Duration::from_millis(50));
     }
     cluster.dev(&["kill", "1", "--signal", "STOP"]).code(0);
     crate::everyday::signal(&child, "-TERM");
-    let ended = Ended::of(child, &line);
+    let ended = CommandOutput::wait(child, &line);
     ended.code(1).says("could not store ");
     assert!(
         ended.out.contains("acks all"),
@@ -363,7 +369,7 @@ fn a_benchmark_that_is_ended_does_not_wait_for_a_broker_that_stores_nothing() {
 
 #[test]
 fn a_registry_must_be_reachable_at_its_advertised_address() {
-    let (_socket, closed) = nobody();
+    let (_socket, closed) = refusing_address();
     for (advertise, state) in [("", "ok"), (closed.as_str(), "bad")] {
         let broker = Broker::with(&[
             ("schema_registry.listen", "127.0.0.1:0"),

@@ -5,7 +5,7 @@ use logd_client::{Client, ConsumedRecord, Record};
 use serde_json::Value;
 
 use crate::broker::Broker;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 const RESTORE: [&str; 4] = ["produce", "copy", "--input-format", "json"];
 
@@ -121,7 +121,7 @@ fn a_file_is_restored_only_into_a_topic_that_has_all_its_partitions() {
 }
 
 /// Restores from a file, which `logctl` can read twice.
-fn from_file(broker: &Broker, lines: &str, options: &[&str]) -> Ended {
+fn from_file(broker: &Broker, lines: &str, options: &[&str]) -> CommandOutput {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, lines).expect("it is written");
     let path = file.path().to_str().expect("UTF-8");

@@ -8,10 +8,10 @@ use serde_json::json;
 use tokio::net::TcpSocket;
 
 use crate::broker::Broker;
-use crate::ended::{Ended, PATIENCE};
+use crate::command_output::{CommandOutput, DEADLINE};
 
 #[test]
-fn topics_come_show_themselves_and_go() {
+fn topics_are_created_described_and_deleted() {
     let broker = Broker::start();
     let none = broker.run(&["topic", "list"]);
     none.code(0).out("TOPIC  PARTITIONS  REPLICAS\n");
@@ -228,7 +228,7 @@ fn an_interrupted_member_leaves_its_group_and_has_committed() {
     );
 
     signal(&child, "-INT");
-    Ended::of(child, &["consume"])
+    CommandOutput::wait(child, &["consume"])
         .code(130)
         .err("read 1 record\n");
     let shown = broker.run(&["group", "describe", "readers", "-o", "json"]);
@@ -248,10 +248,10 @@ fn a_reader_that_goes_away_ends_the_command_quietly() {
     drop(out);
     let begun = Instant::now();
     while child.try_wait().expect("its state").is_none() {
-        assert!(begun.elapsed() < PATIENCE, "it goes on without a reader");
+        assert!(begun.elapsed() < DEADLINE, "it goes on without a reader");
         std::thread::sleep(Duration::from_millis(10));
     }
-    Ended::of(child, &["consume"]).code(0).err("");
+    CommandOutput::wait(child, &["consume"]).code(0).err("");
 }
 
 #[test]
@@ -274,14 +274,14 @@ fn a_benchmark_says_under_which_conditions_it_measured() {
         let has_warned = measured.code(0).err.contains(&warning);
         assert_eq!(has_warned, cfg!(debug_assertions), "{measured:?}");
     }
-    for said in [
+    for text in [
         "acks all",
         "record 100 B",
         "not comparable",
         "loopback",
         "P99.9 MS",
     ] {
-        assert!(measured.out.contains(said), "{said} in {}", measured.out);
+        assert!(measured.out.contains(text), "{text} in {}", measured.out);
     }
     let paced = [
         "bench", "produce", "load", "--rate", "1000", "-z", "lz4", "-o", "json",
@@ -300,7 +300,7 @@ fn a_benchmark_says_under_which_conditions_it_measured() {
 }
 
 #[test]
-fn wrong_usage_and_nobody_there_are_told_apart() {
+fn usage_errors_and_unreachable_brokers_have_different_exit_codes() {
     let broker = Broker::start();
     let misspelt = broker.run(&["topic", "create", "orders", "--partition", "3"]);
     assert!(
@@ -314,8 +314,8 @@ fn wrong_usage_and_nobody_there_are_told_apart() {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let addr = socket.local_addr().expect("an address").to_string();
-    let nobody = ["--brokers", &addr, "topic", "list"];
-    broker.run(&nobody).code(5).out("").err(&format!(
+    let unreachable = ["--brokers", &addr, "topic", "list"];
+    broker.run(&unreachable).code(5).out("").err(&format!(
         "error: cannot reach {addr} (connection refused)\n  \
          hint: check that the broker is running and that --brokers or LOGCTL_BROKERS has its address\n",
     ));

@@ -17,7 +17,7 @@ use logd_proto::{ErrorCode, message};
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
-use crate::ended::PATIENCE;
+use crate::command_output::DEADLINE;
 
 const CONSUMER_GROUP_DESCRIBE: i16 = 69;
 
@@ -43,7 +43,7 @@ fn heartbeat(broker: &Broker, member: &str, member_epoch: i32) {
     });
     let frame = encode_request(&request, 1, 7, Some("app")).expect("it encodes");
     let mut socket = TcpStream::connect(&broker.addr).expect("a connection");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(DEADLINE)).expect("a timeout");
     let begun = Instant::now();
     loop {
         socket.write_all(&frame.to_bytes()).expect("sent");
@@ -53,7 +53,7 @@ fn heartbeat(broker: &Broker, member: &str, member_epoch: i32) {
             return;
         }
         let is_retriable = ErrorCode::from_code(response.error_code).is_retriable();
-        assert!(is_retriable && begun.elapsed() < PATIENCE, "{response:?}");
+        assert!(is_retriable && begun.elapsed() < DEADLINE, "{response:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -79,7 +79,7 @@ fn every_group_command_works_with_the_consumer_protocol() {
     heartbeat(&broker, "a", 0);
 
     let group = describe_with_library(&broker.addr);
-    assert_eq!((&*group.state, &*group.protocol), ("Stable", "uniform"));
+    assert_eq!((&*group.state, &*group.assignor), ("Stable", "uniform"));
     assert_eq!(
         group.members[0].assigned,
         [("t".into(), 0), ("t".into(), 1)]
@@ -94,7 +94,7 @@ fn every_group_command_works_with_the_consumer_protocol() {
         if group["state"] == "Reconciling" {
             break group;
         }
-        assert!(begun.elapsed() < PATIENCE, "{group}");
+        assert!(begun.elapsed() < DEADLINE, "{group}");
         heartbeat(&broker, "b", 0);
     };
     assert_eq!(group["group_type"], "consumer");

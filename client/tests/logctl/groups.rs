@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
+use crate::command_output::{CommandOutput, DEADLINE};
 use crate::console;
-use crate::ended::{Ended, PATIENCE};
 use crate::everyday::signal;
 
 /// Ten records in one partition, of which `readers` has read four.
@@ -68,7 +68,7 @@ fn a_unix_time_is_not_taken_for_an_offset() {
 }
 
 #[test]
-fn a_group_is_moved_only_when_told_to() {
+fn offsets_are_reset_only_with_execute() {
     let broker = read_in_part();
     let seek = |more: &[&str]| broker.run(&[&["group", "seek", "readers"], more].concat());
     let headers = "TOPIC   PARTITION  COMMITTED  NEW  SKIPPED  REPEATED  NOTE\n";
@@ -185,8 +185,8 @@ fn offsets_are_taken_from_groups_and_files() {
     export.code(0).out("orders,0,5\n").says("warning: ordres/0");
     let absent = ["group", "seek", "third", "--to-file", "/nowhere/at-all"];
     broker.run(&absent).code(3).says("cannot read");
-    let nobody = broker.run(&["group", "seek", "third", "--to-group", "reader"]);
-    nobody.code(3).says("did you mean \"readers\"?");
+    let unknown_group = broker.run(&["group", "seek", "third", "--to-group", "reader"]);
+    unknown_group.code(3).says("did you mean \"readers\"?");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_group_with_members_is_left_alone() {
         .out
         .contains("readers")
     {
-        assert!(begun.elapsed() < PATIENCE, "nobody joins");
+        assert!(begun.elapsed() < DEADLINE, "nobody joins");
     }
     let who = "group \"readers\" is in use, 1 member: logctl at 127.0.0.1";
     let seek = ["group", "seek", "readers", "--to", "start"];
@@ -226,7 +226,7 @@ fn a_group_with_members_is_left_alone() {
     kept.says("GROUP_SUBSCRIBED_TO_TOPIC")
         .says("stop them first");
     signal(&child, "-INT");
-    Ended::of(child, &["consume"]).code(130);
+    CommandOutput::wait(child, &["consume"]).code(130);
     broker.run(&[&seek[..], &["--execute"]].concat()).code(0);
 }
 
@@ -334,7 +334,9 @@ fn a_watched_group_is_shown_again_when_it_changes() {
     broker.run(&seek).code(0);
     until("orders          0         10   10    0");
     signal(&child, "-INT");
-    Ended::of(child, &["group", "describe"]).code(130).err("");
+    CommandOutput::wait(child, &["group", "describe"])
+        .code(130)
+        .err("");
 }
 
 #[test]

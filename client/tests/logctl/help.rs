@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-const AGAIN: &str = "LOGD_WRITE_HELP=1 cargo test --workspace --test logctl help";
+const REGENERATE: &str = "LOGD_WRITE_HELP=1 cargo test --workspace --test logctl help";
 
 fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/logctl/help")
@@ -17,11 +17,11 @@ fn folder() -> PathBuf {
 /// The help at 100 columns, without colours and without this machine's environment variables.
 fn help_of(command: &[String]) -> String {
     let mut logctl = Command::new(env!("CARGO_BIN_EXE_logctl"));
-    let asked = logctl.args(command).arg("--help");
-    let asked = asked.env_clear().env("COLUMNS", "100").output();
-    let asked = asked.expect("logctl runs");
-    assert!(asked.status.success(), "{command:?}: {asked:?}");
-    let text = String::from_utf8(asked.stdout).expect("UTF-8");
+    let invocation = logctl.args(command).arg("--help");
+    let invocation = invocation.env_clear().env("COLUMNS", "100").output();
+    let invocation = invocation.expect("logctl runs");
+    assert!(invocation.status.success(), "{command:?}: {invocation:?}");
+    let text = String::from_utf8(invocation.stdout).expect("UTF-8");
     let lines = text.lines().map(|line| line.trim_end().to_owned() + "\n");
     lines.collect()
 }
@@ -57,10 +57,12 @@ fn all_help() -> BTreeMap<String, String> {
 fn help_is_as_in_its_files() {
     let (now, folder) = (all_help(), folder());
     assert!(now.len() > 30, "every command: {:?}", now.keys());
-    let there = fs::read_dir(&folder).expect("the folder of help");
-    let there = there.map(|file| file.expect("a file").file_name());
-    let there: Vec<String> = there.filter_map(|name| name.into_string().ok()).collect();
-    let unknown = there.iter().filter(|name| !now.contains_key(*name));
+    let existing = fs::read_dir(&folder).expect("the folder of help");
+    let existing = existing.map(|file| file.expect("a file").file_name());
+    let existing: Vec<String> = existing
+        .filter_map(|name| name.into_string().ok())
+        .collect();
+    let unknown = existing.iter().filter(|name| !now.contains_key(*name));
     if std::env::var_os("LOGD_WRITE_HELP").is_some() {
         for name in unknown {
             fs::remove_file(folder.join(name)).expect("an old file goes");
@@ -71,11 +73,17 @@ fn help_is_as_in_its_files() {
         return;
     }
     let unknown: Vec<&String> = unknown.collect();
-    assert!(unknown.is_empty(), "no command has {unknown:?}: {AGAIN}");
+    assert!(
+        unknown.is_empty(),
+        "no command has {unknown:?}: {REGENERATE}"
+    );
     for (name, help) in &now {
         let written = fs::read_to_string(folder.join(name));
-        let written = written.unwrap_or_else(|error| panic!("{name}: {error}: {AGAIN}"));
-        assert_eq!(&written, help, "{name} is not what logctl says: {AGAIN}");
+        let written = written.unwrap_or_else(|error| panic!("{name}: {error}: {REGENERATE}"));
+        assert_eq!(
+            &written, help,
+            "{name} is not what logctl says: {REGENERATE}"
+        );
     }
 }
 

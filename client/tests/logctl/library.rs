@@ -18,9 +18,9 @@ fn batches_that_are_too_large_for_their_topic_are_sent_in_smaller_ones() {
             let record = Record::value(format!("{n:050}"));
             sent.push(producer.send("small", record).await.expect("it is taken"));
         }
-        for (delivery, place) in sent.into_iter().zip(0..) {
+        for (delivery, offset) in sent.into_iter().zip(0..) {
             let stored = delivery.await.expect("it is stored");
-            assert_eq!(stored.offset, Some(place), "in order");
+            assert_eq!(stored.offset, Some(offset), "in order");
         }
         let large = producer.send("small", Record::value(vec![0; 3000])).await;
         let refused = large.expect("it is taken").await;

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
-use crate::ended::{Ended, PATIENCE};
+use crate::command_output::{CommandOutput, DEADLINE};
 
 pub const LISTEN: (&str, &str) = ("zookeeper.listen", "127.0.0.1:0");
 
@@ -46,8 +46,8 @@ impl Running {
         kill_process(Pid::from_child(self.child()), signal).expect("a process");
     }
 
-    pub fn end(&mut self) -> Ended {
-        Ended::of(self.child.take().expect("a process"), &[])
+    pub fn end(&mut self) -> CommandOutput {
+        CommandOutput::wait(self.child.take().expect("a process"), &[])
     }
 }
 
@@ -286,7 +286,7 @@ fn a_password_user_keeps_a_lock_while_each_broker_is_killed_and_restarted() {
         "echo $LOGD_LOCK_TOKEN",
     ]);
     let show = || admin(&["lock", "show", "job", "-o", "json"]).code(0).json();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + DEADLINE;
     while show()["waiting"][0].is_null() {
         assert!(
             Instant::now() < deadline,

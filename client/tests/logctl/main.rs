@@ -9,9 +9,9 @@
 mod broker;
 mod cluster;
 mod command_config;
+mod command_output;
 mod console;
-mod ended;
-mod pretender;
+mod fake_broker;
 #[allow(dead_code, reason = "other tests use the rest")]
 #[path = "../library/answers/stub.rs"]
 mod stub;

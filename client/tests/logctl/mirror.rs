@@ -7,10 +7,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::broker::Broker;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 use crate::objects::until;
 
-fn run(broker: &Broker, line: &str) -> Ended {
+fn run(broker: &Broker, line: &str) -> CommandOutput {
     broker.run(&line.split(' ').collect::<Vec<_>>())
 }
 
@@ -89,7 +89,7 @@ fn a_group_continues_where_it_was_after_promotion() {
     until("the throttle is off", || {
         link(&target)["bytes_per_second"] == 0
     });
-    let status = Ended::showing("billing", || run(&target, "mirror status --partitions"));
+    let status = CommandOutput::poll_for("billing", || run(&target, "mirror status --partitions"));
     assert!(status.out.contains("orders/0"), "{status:?}");
     let verified = run(&target, "mirror verify old -o json").code(0).json();
     assert_eq!(verified["topics"][0]["equal_records"], 4, "{verified}");
@@ -142,7 +142,7 @@ fn a_failed_topic_is_a_warning_until_resync_and_failover_needs_no_source() {
     run(&source, "topic delete orders --yes").code(0);
     run(&source, "topic create orders -p 1").code(0);
     source.run_with(&["produce", "orders"], "x\n").code(0);
-    Ended::showing("topic orders (failed)", || run(&target, "cluster health"));
+    CommandOutput::poll_for("topic orders (failed)", || run(&target, "cluster health"));
     run(&target, "cluster health --wait healthy").code(0);
     let verified = run(&target, "mirror verify old");
     assert!(verified.code(1).out.contains("different"), "{verified:?}");
@@ -245,7 +245,7 @@ fn a_loss_survives_a_panic_of_the_mirroring_task() {
     run(&target, "mirror create old").code(0);
     wait_for_end(&target, 3);
     target.run_with(&["produce", "orders"], "x\n").code(1);
-    Ended::showing("refused writes", || run(&target, "mirror status old"));
+    CommandOutput::poll_for("refused writes", || run(&target, "mirror status old"));
     // The fixture would fail the test for this panic.
     let node = target.node.take().expect("it runs");
     let tasks = node.supervisor().tasks();

@@ -39,7 +39,12 @@ impl Proxy {
         Self { url, pending }
     }
 
-    fn run(&self, store: &Store, fault: Fault, line: &[&str]) -> crate::ended::Ended {
+    fn run(
+        &self,
+        store: &Store,
+        fault: Fault,
+        line: &[&str],
+    ) -> crate::command_output::CommandOutput {
         *self.pending.lock().expect("a lock") = Some(fault);
         let ended = store.run(&[&["object", "--endpoint", &self.url], line].concat());
         assert_eq!(*self.pending.lock().expect("a lock"), None, "{ended:?}");

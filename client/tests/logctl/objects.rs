@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
-use crate::ended::{Ended, PATIENCE};
+use crate::command_output::{CommandOutput, DEADLINE};
 
 pub const MIB: usize = 1 << 20;
 
@@ -41,7 +41,7 @@ pub fn content(length: usize) -> Vec<u8> {
 }
 
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + DEADLINE;
     while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(50));
@@ -80,13 +80,13 @@ impl Store {
         command
     }
 
-    pub fn run(&self, line: &[&str]) -> Ended {
+    pub fn run(&self, line: &[&str]) -> CommandOutput {
         self.run_in(&[], line)
     }
 
-    fn run_in(&self, environment: &[(&str, &str)], line: &[&str]) -> Ended {
+    fn run_in(&self, environment: &[(&str, &str)], line: &[&str]) -> CommandOutput {
         let child = self.command(line).envs(environment.to_vec()).spawn();
-        Ended::of(child.expect("logctl runs"), line)
+        CommandOutput::wait(child.expect("logctl runs"), line)
     }
 
     pub fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
@@ -126,7 +126,7 @@ impl Store {
 fn a_cluster_without_the_listener_says_what_to_set() {
     let (broker, line) = (Broker::start(), ["object", "ls", "data"]);
     let child = without_aws_variables(&mut broker.command(&line)).spawn();
-    let listed = Ended::of(child.expect("logctl runs"), &line);
+    let listed = CommandOutput::wait(child.expect("logctl runs"), &line);
     listed.code(1).says("set s3.listen");
 }
 
@@ -183,7 +183,7 @@ fn objects_come_back_as_they_were_stored() {
     let mut child = store.command(&line).spawn().expect("logctl runs");
     let stdin = child.stdin.as_mut().expect("a pipe");
     stdin.write_all(b"\x1b[2J").expect("it is read");
-    Ended::of(child, &line).code(0);
+    CommandOutput::wait(child, &line).code(0);
     let got = store.run(&["object", "get", line[3]]);
     got.code(0).out("\x1b[2J").err("");
     assert_eq!(store.keys(&["data"]), ["a b+ü%2e?#", "k"]);
@@ -266,7 +266,9 @@ fn an_interrupted_upload_is_aborted() {
     stdin.write_all(&content(5 * MIB)).expect("it is read");
     until("a part arrives", || store.bucket()["upload_bytes"] != 0);
     kill_process(Pid::from_child(&child), Signal::INT).expect("a process");
-    Ended::of(child, &line).code(130).says("interrupted");
+    CommandOutput::wait(child, &line)
+        .code(130)
+        .says("interrupted");
     until("it is aborted", || store.bucket()["upload_bytes"] == 0);
     assert_eq!(store.bucket()["objects"], 0);
 }

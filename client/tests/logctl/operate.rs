@@ -5,23 +5,23 @@ use std::time::Instant;
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
-use crate::ended::{Ended, PATIENCE};
+use crate::command_output::{CommandOutput, DEADLINE};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
 /// Repeats a command until its JSON output meets the condition, and returns that output.
-fn until(cluster: &Cluster, line: &[&str], so: impl Fn(&Value) -> bool) -> Value {
+fn until(cluster: &Cluster, line: &[&str], condition: impl Fn(&Value) -> bool) -> Value {
     let begun = Instant::now();
     loop {
         let ended = as_json(cluster, line);
-        if ended.code == Some(0) && so(&ended.json()) {
+        if ended.code == Some(0) && condition(&ended.json()) {
             return ended.json();
         }
-        assert!(begun.elapsed() < PATIENCE, "waited in vain: {ended:#?}");
+        assert!(begun.elapsed() < DEADLINE, "waited in vain: {ended:#?}");
     }
 }
 
-fn as_json(cluster: &Cluster, line: &[&str]) -> Ended {
+fn as_json(cluster: &Cluster, line: &[&str]) -> CommandOutput {
     cluster.run(&[line, &["-o", "json"]].concat())
 }
 
@@ -32,7 +32,7 @@ fn ids(value: &Value) -> Vec<i64> {
     ids
 }
 
-fn begins(ended: &Ended, headers: &[&str]) {
+fn assert_headers(ended: &CommandOutput, headers: &[&str]) {
     let first = ended.out.lines().next().unwrap_or_default();
     let shown: Vec<&str> = first.split_whitespace().collect();
     assert_eq!(shown, headers, "{ended:#?}");
@@ -52,20 +52,20 @@ fn four_brokers() -> Cluster {
 }
 
 #[test]
-fn a_cluster_is_looked_at_and_changed() {
+fn a_cluster_is_described_and_changed() {
     let cluster = four_brokers();
-    the_whole_is_shown(&cluster);
-    settings_are_shown_set_and_taken_back(&cluster);
+    the_cluster_is_described(&cluster);
+    settings_are_shown_set_and_unset(&cluster);
     brokers_and_partitions_are_shown(&cluster);
     leaders_and_replicas_change(&cluster);
-    the_cluster_is_levelled(&cluster);
+    the_cluster_is_rebalanced(&cluster);
     a_broker_is_drained_and_resumed(&cluster);
-    what_is_not_there_is_said(&cluster);
-    a_broker_leaves_for_good(&cluster);
-    a_broker_that_dies_is_missed(&cluster);
+    missing_resources_are_reported(&cluster);
+    a_broker_is_decommissioned(&cluster);
+    a_dead_broker_is_reported(&cluster);
 }
 
-fn the_whole_is_shown(cluster: &Cluster) {
+fn the_cluster_is_described(cluster: &Cluster) {
     let info = cluster.run(&["cluster", "info"]);
     let headers = [
         "CLUSTER",
@@ -78,7 +78,7 @@ fn the_whole_is_shown(cluster: &Cluster) {
         "VERSIONS",
         "FEATURES",
     ];
-    begins(info.code(0), &headers);
+    assert_headers(info.code(0), &headers);
     let info = as_json(cluster, &["cluster", "info"]).code(0).json();
     for (field, expected) in [("brokers", 4), ("brokers_alive", 4), ("partitions", 3)] {
         assert_eq!(info[field], expected, "{info:#}");
@@ -87,11 +87,11 @@ fn the_whole_is_shown(cluster: &Cluster) {
     assert_eq!(ids(&info["builds"][level]).len(), 4, "{info:#}");
 
     let health = cluster.run(&["cluster", "health", "--wait", "healthy"]);
-    begins(health.code(0), &["CHECK", "STATE", "DETAIL"]);
+    assert_headers(health.code(0), &["CHECK", "STATE", "DETAIL"]);
     assert_eq!(health.out.lines().count(), 8, "{health:#?}");
 
     let quorum = cluster.run(&["cluster", "quorum"]);
-    begins(quorum.code(0), &["LEADER", "TERM", "COMMITTED"]);
+    assert_headers(quorum.code(0), &["LEADER", "TERM", "COMMITTED"]);
     let quorum = as_json(cluster, &["cluster", "quorum"]).code(0).json();
     let members = quorum["members"].as_array().expect("members");
     let leads = |member: &&Value| member["role"] == "leader";
@@ -107,12 +107,12 @@ fn setting(all: &Value, name: &str) -> Value {
     one.cloned().unwrap_or_default()
 }
 
-fn settings_are_shown_set_and_taken_back(cluster: &Cluster) {
+fn settings_are_shown_set_and_unset(cluster: &Cluster) {
     let config = ["cluster", "config"];
     let describe = |more: &[&'static str]| [&config[..], &["describe"], more].concat();
     let set = |more: &[&'static str]| cluster.run(&[&config[..], &["set"], more].concat());
     let shown = cluster.run(&describe(&["--node", "2"]));
-    begins(shown.code(0), &["NAME", "VALUE", "SOURCE", "APPLIES"]);
+    assert_headers(shown.code(0), &["NAME", "VALUE", "SOURCE", "APPLIES"]);
     let nothing = cluster.run(&describe(&[]));
     assert!(
         nothing.code(0).err.contains("nothing is set"),
@@ -179,7 +179,7 @@ fn brokers_and_partitions_are_shown(cluster: &Cluster) {
     let held = all.iter().filter_map(|node| node["replicas"].as_u64());
     assert_eq!(held.sum::<u64>(), 9, "{nodes:#}");
     let node = cluster.run(&["node", "describe", "2"]);
-    begins(node.code(0), &["FIELD", "VALUE"]);
+    assert_headers(node.code(0), &["FIELD", "VALUE"]);
     let node = as_json(cluster, &["node", "describe", "2"]).code(0).json();
     assert_eq!(
         (&node["node_id"], &node["duty"]),
@@ -202,10 +202,10 @@ fn leaders_and_replicas_change(cluster: &Cluster) {
     let before = loop {
         let before = until(cluster, &describe, |p| p["leader"].is_i64());
         let mut voters = ids(&before["voters"]).into_iter();
-        let heir = voters
+        let transferee = voters
             .find(|voter| before["leader"] != *voter)
             .expect("another");
-        let to = heir.to_string();
+        let to = transferee.to_string();
         let transfer = ["partition", "transfer-leader", "orders/0", "--to", &to];
         let done = cluster.run(&transfer);
         if !done.err.contains("may be temporary") && !done.out.contains("unchanged") {
@@ -217,36 +217,36 @@ fn leaders_and_replicas_change(cluster: &Cluster) {
                 p["leader"].is_i64() && p["epoch"].as_i64() > before["epoch"].as_i64()
             });
             let again = as_json(cluster, &transfer);
-            if after["leader"] == heir
+            if after["leader"] == transferee
                 && again.code == Some(0)
                 && again.json()["status"] == "unchanged"
             {
                 break before;
             }
         }
-        assert!(begun.elapsed() < PATIENCE, "no transfer lasts: {done:#?}");
+        assert!(begun.elapsed() < DEADLINE, "no transfer lasts: {done:#?}");
     };
     let voters = ids(&before["voters"]);
 
     let stays: Vec<i64> = voters.into_iter().take(2).collect();
     let comes = (1..=4).find(|node| !ids(&before["target"]).contains(node));
-    let wanted = [stays[0], stays[1], comes.expect("one has it not")];
-    let to = wanted.map(|node| node.to_string()).join(",");
+    let target_replicas = [stays[0], stays[1], comes.expect("one has it not")];
+    let to = target_replicas.map(|node| node.to_string()).join(",");
     let line = ["partition", "move", "orders/0", "--to", &to, "--watch"];
     let moved = as_json(cluster, &line).code(0).json();
     assert_eq!(moved["status"], "moved");
     let after = until(cluster, &describe, |p| p["moving_from"] == json!([]));
-    assert_eq!(after["target"], json!(wanted));
+    assert_eq!(after["target"], json!(target_replicas));
     until(cluster, &describe, |p| {
-        ids(&p["voters"]) == ids(&json!(wanted))
+        ids(&p["voters"]) == ids(&json!(target_replicas))
     });
     let nothing = cluster.run(&["partition", "cancel-move", "orders/0"]);
     nothing.code(1).says("move of orders/0");
 }
 
-fn the_cluster_is_levelled(cluster: &Cluster) {
+fn the_cluster_is_rebalanced(cluster: &Cluster) {
     let plan = cluster.run(&["cluster", "rebalance", "plan"]);
-    begins(
+    assert_headers(
         plan.code(0),
         &["TOPIC", "PARTITION", "FROM", "TO", "STATUS"],
     );
@@ -283,7 +283,7 @@ fn a_broker_is_drained_and_resumed(cluster: &Cluster) {
     });
 }
 
-fn what_is_not_there_is_said(cluster: &Cluster) {
+fn missing_resources_are_reported(cluster: &Cluster) {
     let node = cluster.run(&["node", "describe", "9"]);
     node.code(3).says("there is no broker 9").says("node list");
     cluster
@@ -308,21 +308,21 @@ fn what_is_not_there_is_said(cluster: &Cluster) {
                 refused.says("no recovery is needed");
                 break;
             }
-            assert!(begun.elapsed() < PATIENCE, "no leader: {refused:#?}");
+            assert!(begun.elapsed() < DEADLINE, "no leader: {refused:#?}");
         }
     }
     // The socket is bound, which reserves the port, but does not listen.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let addr = socket.local_addr().expect("an address").to_string();
-    let nobody = cluster.run(&["cluster", "info", "--rpc", &addr]);
-    nobody
+    let unreachable = cluster.run(&["cluster", "info", "--rpc", &addr]);
+    unreachable
         .code(5)
         .says(&format!("cannot reach the admin API of any broker: {addr}"))
         .says("LOGCTL_RPC");
 }
 
-fn a_broker_leaves_for_good(cluster: &Cluster) {
+fn a_broker_is_decommissioned(cluster: &Cluster) {
     let left = cluster.run(&["node", "decommission", "4", "--watch"]);
     assert_eq!(left.code(0).out, "NODE  STATUS\n   4  decommissioned\n");
     let nodes = until(cluster, &["node", "list"], |nodes| {
@@ -337,7 +337,7 @@ fn a_broker_leaves_for_good(cluster: &Cluster) {
     );
     let begun = Instant::now();
     while !cluster.states().contains(&"down".to_owned()) {
-        assert!(begun.elapsed() < PATIENCE, "its process goes on");
+        assert!(begun.elapsed() < DEADLINE, "its process goes on");
     }
     let health = ["cluster", "health", "--wait", "healthy"];
     cluster.run(&health).code(0);
@@ -345,7 +345,7 @@ fn a_broker_leaves_for_good(cluster: &Cluster) {
     full.code(1).says("add a broker first");
 }
 
-fn a_broker_that_dies_is_missed(cluster: &Cluster) {
+fn a_dead_broker_is_reported(cluster: &Cluster) {
     let mut up = cluster
         .nodes()
         .into_iter()
@@ -364,14 +364,14 @@ fn a_broker_that_dies_is_missed(cluster: &Cluster) {
     listed("--under-replicated", 3);
     listed("--offline", 0);
     let begun = Instant::now();
-    let ill = loop {
+    let unhealthy = loop {
         let health = as_json(cluster, &["cluster", "health"]);
         if health.code != Some(0) && !ids(&health.code(6).json()["dead_brokers"]).is_empty() {
             break health.code(6).json();
         }
-        assert!(begun.elapsed() < PATIENCE, "nobody misses it");
+        assert!(begun.elapsed() < DEADLINE, "nobody misses it");
     };
-    assert_eq!(ill["healthy"], false);
+    assert_eq!(unhealthy["healthy"], false);
     let wait = ["cluster", "health", "--wait", "healthy", "--timeout", "1s"];
     let late = cluster.run(&wait);
     late.code(6).says("timed out after 1s");
@@ -406,7 +406,7 @@ fn produce_and_health_name_a_full_disk() {
         .settings
         .push(("LOGD_STORAGE__RESERVE_BYTES", "1125899906842624"));
     cluster.up(&["-n", "1"]).code(0);
-    let health = Ended::showing(" free, reserve 1.00 PiB", || {
+    let health = CommandOutput::poll_for(" free, reserve 1.00 PiB", || {
         cluster.run(&["cluster", "health"])
     });
     assert!(health.code(6).out.contains("disk full on broker 1: "));
@@ -449,10 +449,10 @@ fn a_dead_broker_leads_nothing_and_health_advises_starting_it() {
     let owner = cluster.nodes().into_iter().find(|n| n["broker_id"] == id);
     let owner = owner.expect("its node")["node"].to_string();
     cluster.dev(&["kill", &owner]).code(0);
-    Ended::showing("replicas  bad    triple/0, __consumer_offsets/", || {
+    CommandOutput::poll_for("replicas  bad    triple/0, __consumer_offsets/", || {
         run("cluster health")
     });
-    Ended::showing(&format!("dead: {id}\n"), || run("cluster health"))
+    CommandOutput::poll_for(&format!("dead: {id}\n"), || run("cluster health"))
         .says("start the dead brokers");
     let node = until(&cluster, &["node", "describe", &id.to_string()], |node| {
         node["alive"] == false

@@ -13,7 +13,7 @@ const PLACED: [(&str, [i32; 3]); 4] = [
     ("user-5", [4, 3, 2]),
 ];
 
-fn run(broker: &Broker, line: &str, stdin: &str) -> crate::ended::Ended {
+fn run(broker: &Broker, line: &str, stdin: &str) -> crate::command_output::CommandOutput {
     let words = Vec::from_iter(line.split(' ').chain(["--timeout", "3m"]));
     broker.run_with(&words, stdin)
 }

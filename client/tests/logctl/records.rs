@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 use crate::everyday::signal;
-use crate::stub::{Said, Stub};
+use crate::stub::{Stub, StubAction};
 
 /// A folder for files that a test stores.
 struct Files(tempfile::TempDir);
@@ -52,7 +52,7 @@ fn values(broker: &Broker, topic: &str) -> Vec<Value> {
 }
 
 /// A topic for this test alone, with one file stored in it.
-fn from_file(broker: &Broker, topic: &str, file: &str, options: &[&str]) -> Ended {
+fn from_file(broker: &Broker, topic: &str, file: &str, options: &[&str]) -> CommandOutput {
     broker.run(&["topic", "create", topic]).code(0);
     broker.run(&[&["produce", topic, "-f", file], options].concat())
 }
@@ -191,8 +191,9 @@ fn files_from_windows_and_spreadsheets_are_stored_as_people_mean_them() {
     let table = "id;name\r\n1;Jürgen\r\n2;\r\n";
     let expected = [json!("id;name"), json!("1;Jürgen"), json!("2;")];
     let marked = files.add("marked.csv", format!("\u{feff}{table}"));
-    let said = from_file(&broker, "marked", &marked, &[]);
-    said.code(0)
+    let produced = from_file(&broker, "marked", &marked, &[]);
+    produced
+        .code(0)
         .says("byte order mark")
         .says("CRLF")
         .says("stored 3 records");
@@ -222,7 +223,7 @@ fn files_from_windows_and_spreadsheets_are_stored_as_people_mean_them() {
         .says("CRLF");
     let mut command = broker.command(&["produce", "piped", "-q"]);
     command.stdin(fs::File::open(&marked).expect("it is there"));
-    Ended::of(command.spawn().expect("logctl runs"), &["produce"])
+    CommandOutput::wait(command.spawn().expect("logctl runs"), &["produce"])
         .code(0)
         .err("");
     assert_eq!(
@@ -282,14 +283,16 @@ fn a_row_of_a_spreadsheet_is_one_record_though_its_cells_have_lines() {
 
 #[test]
 fn an_interrupted_producer_does_not_wait_long_for_a_broker_that_says_nothing() {
-    let (heard, hears) = mpsc::channel();
+    let (produce_sender, produce_requests) = mpsc::channel();
     let broker = Stub::start(move |request, _| match request {
         Request::Produce(_) => {
-            heard.send(()).expect("the test waits for it");
-            Said::Nothing
+            produce_sender.send(()).expect("the test waits for it");
+            StubAction::Hang
         }
-        Request::DescribeConfigs(_) => Said::This(DescribeConfigsResponse::default().into()),
-        _ => Said::Usual,
+        Request::DescribeConfigs(_) => {
+            StubAction::Respond(DescribeConfigsResponse::default().into())
+        }
+        _ => StubAction::Default,
     });
     let line = ["produce", "t", "--brokers", &broker.address];
     let mut command = Command::new(env!("CARGO_BIN_EXE_logctl"));
@@ -297,9 +300,9 @@ fn an_interrupted_producer_does_not_wait_long_for_a_broker_that_says_nothing() {
     let mut child = command.stderr(Stdio::piped()).spawn().expect("it runs");
     let mut stdin = child.stdin.take().expect("its stdin");
     stdin.write_all(b"1\n").expect("it reads");
-    hears.recv().expect("the record comes");
+    produce_requests.recv().expect("the record comes");
     signal(&child, "-TERM");
-    let ended = Ended::of(child, &line);
+    let ended = CommandOutput::wait(child, &line);
     ended.code(5).says("line 1: the producer was closed before");
 }
 
@@ -314,15 +317,15 @@ fn a_producer_warns_of_unreadable_settings_unless_it_only_lacks_the_permission()
                 let results = vec![message!(DescribeConfigsResult {
                     error_code: code.code()
                 })];
-                Said::This(message!(DescribeConfigsResponse { results }).into())
+                StubAction::Respond(message!(DescribeConfigsResponse { results }).into())
             }
-            _ => Said::Usual,
+            _ => StubAction::Default,
         });
         let line = ["produce", "t", "--brokers", &broker.address];
         let mut command = Command::new(env!("CARGO_BIN_EXE_logctl"));
         command.args(line).stdin(Stdio::null());
         let child = command.stderr(Stdio::piped()).spawn().expect("it runs");
-        let ended = Ended::of(child, &line);
+        let ended = CommandOutput::wait(child, &line);
         let has_warning = ended
             .code(0)
             .err

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 fn with_numbers(partitions: &str) -> Broker {
     let broker = Broker::start();
@@ -19,7 +19,7 @@ fn with_numbers(partitions: &str) -> Broker {
 }
 
 #[test]
-fn reading_ends_where_it_was_told_to() {
+fn reading_ends_at_the_until_position() {
     let broker = with_numbers("2");
     let read = |line: &[&str]| broker.run(&[&["consume", "numbers", "-q"], line].concat());
     read(&["--until", "end"]).code(0).out("0\n1\n2\n3\n4\n");
@@ -28,8 +28,8 @@ fn reading_ends_where_it_was_told_to() {
     read(&["--until", "3", "-e"]).code(0).out("0\n1\n2\n");
     read(&["--until", "-1h"]).code(0).out("");
     read(&["--until", "now"]).code(0).out("0\n1\n2\n3\n4\n");
-    let said = broker.run(&["consume", "numbers", "--until", "2026-12-17 10:00"]);
-    said.code(0).says("until 2026-12-17 10:00:00");
+    let by_time = broker.run(&["consume", "numbers", "--until", "2026-12-17 10:00"]);
+    by_time.code(0).says("until 2026-12-17 10:00:00");
     read(&["--until", "soon"]).code(2).says("2026-12-17");
     read(&["--until", "end", "-g", "readers"]).code(2);
 
@@ -44,7 +44,7 @@ fn reading_ends_where_it_was_told_to() {
         .run_with(&["produce", "numbers", "-p", "0"], "5\n6\n")
         .code(0);
     out.read_line(&mut line).expect("a line");
-    Ended::of(child, &["consume"])
+    CommandOutput::wait(child, &["consume"])
         .code(0)
         .err("read 6 records\n");
     assert!(line.ends_with("4\n5\n"), "{line:?}");
@@ -75,7 +75,7 @@ fn tail_begins_with_the_last_records_and_goes_on() {
     assert_eq!(&seen, b"7\n");
     // Nothing more comes: the closed pipe alone ends it.
     drop(out);
-    Ended::of(child, &["tail"]).code(0).err("");
+    CommandOutput::wait(child, &["tail"]).code(0).err("");
 
     broker
         .run(&["tail", "number"])
@@ -199,7 +199,7 @@ fn what_users_stored_does_not_control_the_terminal() {
 
 #[test]
 #[ignore = "needs script(1); run by `.ci/run shells`"]
-fn waiting_and_trouble_are_said() {
+fn waiting_and_retries_are_reported() {
     let broker = Broker::start();
     broker.run(&["topic", "create", "quiet"]).code(0);
     let mut child = terminal(&broker, "consume quiet -n1")
@@ -219,7 +219,7 @@ fn waiting_and_trouble_are_said() {
     let mut out = BufReader::new(child.stdout.take().expect("its stdout"));
     out.read_line(&mut line).expect("a record");
     broker.run(&["topic", "delete", "quiet", "-y"]).code(0);
-    let ended = Ended::of(child, &["consume"]);
+    let ended = CommandOutput::wait(child, &["consume"]);
     ended
         .code(3)
         .says("topic \"quiet\" does not exist; trying again")
@@ -228,7 +228,7 @@ fn waiting_and_trouble_are_said() {
 }
 
 #[test]
-fn reading_to_the_end_leaves_out_what_nobody_leads_and_says_so() {
+fn reading_to_the_end_skips_and_reports_leaderless_partitions() {
     let cluster = Cluster::new();
     cluster.up(&["-n", "3"]).code(0);
     cluster

@@ -5,22 +5,22 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
+use crate::command_output::CommandOutput;
 use crate::console;
-use crate::ended::Ended;
 use crate::stub_registry::StubRegistry;
 
 fn start() -> Broker {
     Broker::with(&[("schema_registry.listen", "127.0.0.1:0")])
 }
 
-fn run(broker: &Broker, line: &str, stdin: &str) -> Ended {
+fn run(broker: &Broker, line: &str, stdin: &str) -> CommandOutput {
     broker.run_with(
         &Vec::from_iter(line.split(' ').chain(["--timeout", "2m"])),
         stdin,
     )
 }
 
-fn schema(broker: &Broker, line: &str) -> Ended {
+fn schema(broker: &Broker, line: &str) -> CommandOutput {
     run(broker, &format!("schema {line}"), "")
 }
 
@@ -33,7 +33,7 @@ fn order(id_type: &str) -> String {
         .to_string()
 }
 
-fn register(broker: &Broker, subject: &str, id_type: &str) -> Ended {
+fn register(broker: &Broker, subject: &str, id_type: &str) -> CommandOutput {
     run(
         broker,
         &format!("schema register {subject} - -o json"),

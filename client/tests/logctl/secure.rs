@@ -22,8 +22,8 @@ const PASSWORD: &str = "one, two";
 /// Sets a user's password, as a super user.
 async fn add_user(address: &str, folder: &Path, user: &str) {
     let tls = Tls::read(folder).expect("certificates");
-    let patience = Duration::from_secs(10);
-    let stream = tls.connect(address, "kafka", patience).await;
+    let timeout = Duration::from_secs(10);
+    let stream = tls.connect(address, "kafka", timeout).await;
     let mut stream = stream.expect("a connection");
     let rounds = NonZeroU32::new(4096).expect("more than none");
     let mechanism = Mechanism::Sha512;
@@ -43,11 +43,11 @@ async fn add_user(address: &str, folder: &Path, user: &str) {
     sent.expect("it is sent");
     stream.flush().await.expect("all of it");
     let size = stream.read_u32().await.expect("an answer");
-    let mut answer = vec![0; size as usize];
-    stream.read_exact(&mut answer).await.expect("all of it");
-    let answer = decode_response::<AlterUserScramCredentialsRequest>(answer.into(), 0);
-    let (_, answer) = answer.expect("an answer");
-    assert_eq!(answer.results[0].error_code, 0, "{answer:?}");
+    let mut response = vec![0; size as usize];
+    stream.read_exact(&mut response).await.expect("all of it");
+    let response = decode_response::<AlterUserScramCredentialsRequest>(response.into(), 0);
+    let (_, response) = response.expect("an answer");
+    assert_eq!(response.results[0].error_code, 0, "{response:?}");
 }
 
 #[test]
@@ -90,8 +90,8 @@ fn users_and_operators_come_in_by_certificate_and_by_password() {
     run(&[&at[..], &["topic", "list"]].concat())
         .code(5)
         .says("may expect TLS");
-    let nobody = [&at[..], &["--tls", "pki/ca.crt", "topic", "list"]].concat();
-    run(&nobody).code(5).says("may require SASL");
+    let anonymous = [&at[..], &["--tls", "pki/ca.crt", "topic", "list"]].concat();
+    run(&anonymous).code(5).says("may require SASL");
 
     let security = |rest: &[&str]| run(&[&admin[..], &["security"], rest].concat());
     security(&["check"]).code(0);

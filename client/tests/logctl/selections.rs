@@ -8,8 +8,8 @@ use logd_client::{Client, Record};
 use serde_json::Value;
 
 use crate::broker::Broker;
+use crate::command_output::DEADLINE;
 use crate::console;
-use crate::ended::PATIENCE;
 
 const PARTITIONS: i64 = 3;
 const KEYS: u64 = 90;
@@ -90,7 +90,7 @@ impl Topic<'_> {
             client
                 .producer()
                 .transactional(id)
-                .timeout(PATIENCE)
+                .timeout(DEADLINE)
                 .build()
         };
         let mut producers = [
@@ -153,7 +153,7 @@ impl Topic<'_> {
             .iter()
             .any(|record| record.offset == 0)
         {
-            assert!(begun.elapsed() < 3 * PATIENCE, "no compaction");
+            assert!(begun.elapsed() < 3 * DEADLINE, "no compaction");
             std::thread::sleep(Duration::from_millis(200));
         }
         self.run("topic alter", "-c cleanup.policy=delete");

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::broker::Broker;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 
 #[test]
 fn a_queue_is_consumed_described_reset_and_deleted() {
@@ -13,7 +13,7 @@ fn a_queue_is_consumed_described_reset_and_deleted() {
     broker.run_with(&["produce", "jobs"], "a\nb\nc\n").code(0);
     run("group config g -c share.auto.offset.reset=oldest").says("latest, earliest");
     run("group config g -c share.auto.offset.reset=earliest").code(0);
-    Ended::showing("earliest", || run("group config g"));
+    CommandOutput::poll_for("earliest", || run("group config g"));
 
     run("consume jobs --share-group g -n 2")
         .code(0)

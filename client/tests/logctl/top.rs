@@ -8,26 +8,26 @@ use serde_json::Value;
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
-use crate::ended::{Ended, PATIENCE};
+use crate::command_output::{CommandOutput, DEADLINE};
 use crate::records_read::terminal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs a command against the broker with this `dev` number only.
-fn ask(cluster: &Cluster, number: u16, line: &[&str]) -> Ended {
+fn run_on_broker(cluster: &Cluster, number: u16, line: &[&str]) -> CommandOutput {
     let rpc = format!("127.0.0.1:{}", cluster.base_port + 543 + 10 * number);
     cluster.run(&[line, &["--rpc", &rpc]].concat())
 }
 
 /// The broker's view of all brokers, once `condition` holds for their rows.
-fn top_until(cluster: &Cluster, number: u16, wanted: impl Fn(&[Value]) -> bool) -> Value {
+fn top_until(cluster: &Cluster, number: u16, condition: impl Fn(&[Value]) -> bool) -> Value {
     let begun = Instant::now();
     loop {
-        let ended = ask(cluster, number, &["top", "--once", "-o", "json"]);
-        if ended.code == Some(0) && wanted(ended.json()["brokers"].as_array().expect("rows")) {
+        let ended = run_on_broker(cluster, number, &["top", "--once", "-o", "json"]);
+        if ended.code == Some(0) && condition(ended.json()["brokers"].as_array().expect("rows")) {
             return ended.json();
         }
-        assert!(begun.elapsed() < PATIENCE, "timed out: {ended:#?}");
+        assert!(begun.elapsed() < DEADLINE, "timed out: {ended:#?}");
         std::thread::sleep(POLL_INTERVAL);
     }
 }
@@ -74,11 +74,11 @@ fn any_broker_shows_the_load_of_all_through_failures() {
     top_until(&cluster, 1, |rows| {
         count(rows, is_stale) == 2 && count(rows, |row| row["load"]["stale"] == false) == 1
     });
-    let nodes = ask(&cluster, 1, &["node", "list", "-o", "json"]);
+    let nodes = run_on_broker(&cluster, 1, &["node", "list", "-o", "json"]);
     let nodes = nodes.code(0).json();
     let is_old = |node: &Value| node["load"]["age_ms"].as_u64() >= Some(15_000);
     assert_eq!(count(nodes.as_array().expect("nodes"), is_old), 2);
-    let table = ask(&cluster, 1, &["node", "list"]);
+    let table = run_on_broker(&cluster, 1, &["node", "list"]);
     assert_eq!(table.code(0).out.matches("  stale").count(), 2, "{table:?}");
 
     cluster.dev(&["start", "2"]).code(0);
@@ -95,7 +95,7 @@ fn in_a_pipe_top_prints_plain_tables_until_the_reader_leaves() {
     assert_eq!(lines.len(), 5, "{lines:?}");
     assert!(lines[0].starts_with("NODE") && lines[3].starts_with("NODE"));
     assert!(lines[4].starts_with("   1  yes"), "{lines:?}");
-    Ended::of(top, &["top"]).code(0).err("");
+    CommandOutput::wait(top, &["top"]).code(0).err("");
 }
 
 #[test]
@@ -117,7 +117,7 @@ GROUP  STATE  MEMBERS  LAG
 slow   Empty        0    6
 fast   Empty        0    3
 ";
-    Ended::showing(tables, || broker.run(&["top", "--once"])).code(0);
+    CommandOutput::poll_for(tables, || broker.run(&["top", "--once"])).code(0);
 }
 
 #[test]

@@ -20,11 +20,11 @@ use tokio::net::TcpSocket;
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
-use crate::ended::Ended;
-use crate::stub::{Said, Stub, metadata};
+use crate::command_output::CommandOutput;
+use crate::stub::{Stub, StubAction, metadata};
 
 /// A setting as `describe` shows it.
-fn setting(described: &Ended, name: &str) -> Value {
+fn setting(described: &CommandOutput, name: &str) -> Value {
     let topics = described.code(0).json();
     let all = topics[0]["settings"].as_array().cloned().expect("settings");
     let one = all.into_iter().find(|setting| setting["name"] == name);
@@ -32,7 +32,7 @@ fn setting(described: &Ended, name: &str) -> Value {
 }
 
 #[test]
-fn settings_are_changed_shown_and_taken_back() {
+fn settings_are_changed_shown_and_reset() {
     let broker = Broker::start();
     broker.run(&["topic", "create", "orders", "bills"]).code(0);
     let alter = ["topic", "alter", "orders", "-c", "retention.ms=86400000"];
@@ -299,15 +299,15 @@ fn a_topic_that_is_gone_meanwhile_is_an_error_at_once() {
             );
             assert!(unknown, "{error}");
         };
-        is_gone(admin.topic_settings("gone").await.unwrap_err());
+        is_gone(admin.describe_topic_configs("gone").await.unwrap_err());
         let changes = BTreeMap::from([("segment.ms".to_owned(), None)]);
         is_gone(
             admin
-                .alter_topic_settings("gone", &changes, false)
+                .alter_topic_configs("gone", &changes, false)
                 .await
                 .unwrap_err(),
         );
-        is_gone(admin.add_partitions("gone", 3, false).await.unwrap_err());
+        is_gone(admin.create_partitions("gone", 3, false).await.unwrap_err());
         let before = BTreeMap::from([(0, 1)]);
         is_gone(admin.delete_records("gone", &before).await.unwrap_err());
     });
@@ -333,7 +333,7 @@ fn a_broker_that_does_not_answer_ends_in_time_or_with_an_interrupt() {
         };
         for line in [&["topic", "list"][..], &["topic", "offsets", "orders"]] {
             let child = start(&[line, &["--timeout", "200ms"]].concat());
-            let ended = Ended::of(child, line);
+            let ended = CommandOutput::wait(child, line);
             ended
                 .code(5)
                 .out("")
@@ -352,7 +352,7 @@ fn a_broker_that_does_not_answer_ends_in_time_or_with_an_interrupt() {
         let child = start(&line);
         let _silent = listener.accept().await.expect("a connection");
         crate::everyday::signal(&child, "-INT");
-        let ended = Ended::of(child, &line);
+        let ended = CommandOutput::wait(child, &line);
         ended
             .code(130)
             .says("interrupted; the change may still have been applied");
@@ -362,16 +362,16 @@ fn a_broker_that_does_not_answer_ends_in_time_or_with_an_interrupt() {
 #[test]
 fn a_leader_that_hangs_leaves_time_to_ask_the_next_one() {
     let is_replaced = Arc::new(AtomicBool::new(false));
-    let asked = Arc::clone(&is_replaced);
+    let replaced_flag = Arc::clone(&is_replaced);
     let former = Stub::start(move |_, _| {
-        asked.store(true, Ordering::SeqCst);
-        Said::Nothing
+        replaced_flag.store(true, Ordering::SeqCst);
+        StubAction::Hang
     });
     let broker = Stub::start(move |request, own| match request {
         Request::Metadata(_) => {
             let is_replaced = is_replaced.load(Ordering::SeqCst);
             let leader = if is_replaced { 1 } else { 2 };
-            Said::This(metadata(&[own, &former.address], Some("t"), &[leader]).into())
+            StubAction::Respond(metadata(&[own, &former.address], Some("t"), &[leader]).into())
         }
         Request::ListOffsets(_) => {
             let partitions = vec![message!(ListOffsetsPartitionResponse { offset: 7 })];
@@ -380,15 +380,15 @@ fn a_leader_that_hangs_leaves_time_to_ask_the_next_one() {
                 partitions,
             });
             let topics = vec![topic];
-            Said::This(message!(ListOffsetsResponse { topics }).into())
+            StubAction::Respond(message!(ListOffsetsResponse { topics }).into())
         }
-        _ => Said::Usual,
+        _ => StubAction::Default,
     });
     let line = ["topic", "offsets", "t", "--brokers"];
     let mut command = Command::new(env!("CARGO_BIN_EXE_logctl"));
     command.args(line).arg(&broker.address);
     let output = command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let ended = Ended::of(output.spawn().expect("logctl runs"), &line);
+    let ended = CommandOutput::wait(output.spawn().expect("logctl runs"), &line);
     assert!(ended.code(0).out.contains(" 7 "), "{ended:?}");
 }
 

@@ -13,8 +13,8 @@ use logd_proto::messages::describe_transactions_response::TransactionState;
 use serde_json::Value;
 
 use crate::broker::Broker;
-use crate::ended::{Ended, PATIENCE};
-use crate::stub::{Said, Stub};
+use crate::command_output::{CommandOutput, DEADLINE};
+use crate::stub::{Stub, StubAction};
 
 fn wait_for<T>(task: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -44,7 +44,7 @@ fn committed(broker: &Broker, topic: &str) -> Vec<String> {
 }
 
 /// Runs a command until it reports an open transaction. On a busy machine, a request can miss its timeout first.
-fn with_short_timeout(broker: &Broker, line: &str) -> Ended {
+fn with_short_timeout(broker: &Broker, line: &str) -> CommandOutput {
     let words = Vec::from_iter(line.split(' ').chain(["--timeout", "1s"]));
     let begun = Instant::now();
     loop {
@@ -53,7 +53,7 @@ fn with_short_timeout(broker: &Broker, line: &str) -> Ended {
             return ended;
         }
         assert!(
-            ended.code != Some(0) && begun.elapsed() < PATIENCE,
+            ended.code != Some(0) && begun.elapsed() < DEADLINE,
             "{ended:?}"
         );
     }
@@ -127,7 +127,7 @@ fn a_dump_has_only_committed_records_and_fails_at_an_open_transaction() {
     let run = |line: &str| broker.run(&Vec::from_iter(line.split(' ')));
     wait_for(async {
         let client = client(&broker).await;
-        let producer = client.producer().transactional("till").timeout(PATIENCE);
+        let producer = client.producer().transactional("till").timeout(DEADLINE);
         let mut producer = producer.build().await.expect("a producer");
         for value in ["first", "second"] {
             let transaction = producer.begin().await.expect("a transaction");
@@ -173,7 +173,7 @@ fn a_dump_has_only_committed_records_and_fails_at_an_open_transaction() {
 }
 
 #[test]
-fn who_begins_later_with_the_same_id_is_the_only_one() {
+fn a_later_producer_with_the_same_id_fences_the_earlier_one() {
     let broker = Broker::start();
     broker.run(&["topic", "create", "pay"]).code(0);
     wait_for(async {
@@ -210,10 +210,10 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_goes_on() {
         let begun = Instant::now();
         let open = async || {
             let found = client.admin().describe_transaction("slow").await;
-            found.expect("it is known").open_since.is_some()
+            found.expect("it is known").start_time_ms.is_some()
         };
         while open().await {
-            assert!(begun.elapsed() < PATIENCE, "nobody aborts it");
+            assert!(begun.elapsed() < DEADLINE, "nobody aborts it");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         transaction.commit().await.expect_err("it is aborted");
@@ -225,7 +225,7 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_goes_on() {
 }
 
 #[test]
-fn a_transaction_that_nobody_ends_is_found_and_aborted() {
+fn a_hanging_transaction_is_found_and_aborted() {
     let broker = Broker::start();
     broker
         .run(&["txn", "list"])
@@ -258,18 +258,18 @@ fn a_transaction_that_nobody_ends_is_found_and_aborted() {
 
         let line = ["consume", "pay", "-e", "--committed"];
         let mut reader = broker.spawn(&line);
-        let mut said = String::new();
+        let mut note = String::new();
         let stderr = reader.stderr.take().expect("it is read");
-        let read = BufReader::new(stderr).read_line(&mut said);
+        let read = BufReader::new(stderr).read_line(&mut note);
         read.expect("it says what it waits for");
-        assert!(said.contains("open transactions"), "{said}");
+        assert!(note.contains("open transactions"), "{note}");
 
         let abort = broker.run(&["txn", "abort", "till"]);
         abort.code(2).says("aborting requires confirmation");
         let abort = broker.run(&["txn", "abort", "till", "-y", "-o", "json"]);
         assert_eq!(abort.code(0).json()["status"], "fenced");
         transaction.commit().await.expect_err("it is over");
-        Ended::of(reader, &line).code(0).out("");
+        CommandOutput::wait(reader, &line).code(0).out("");
     });
     let again = broker.run(&["txn", "abort", "till", "-y", "-o", "json"]);
     assert_eq!(again.json()["status"], "not_open");
@@ -307,15 +307,17 @@ fn a_transaction_that_is_being_committed_is_not_aborted() {
                 transaction_start_time_ms: 7,
             });
             let transaction_states = vec![state];
-            Said::This(message!(DescribeTransactionsResponse { transaction_states }).into())
+            StubAction::Respond(
+                message!(DescribeTransactionsResponse { transaction_states }).into(),
+            )
         }
         Request::InitProducerId(_) => panic!("its program is refused for nothing"),
-        _ => Said::Usual,
+        _ => StubAction::Default,
     });
     let line = ["txn", "abort", "till", "-y", "--brokers", &broker.address];
     let mut command = Command::new(env!("CARGO_BIN_EXE_logctl"));
     command.args(line).stderr(Stdio::piped());
-    let ended = Ended::of(command.spawn().expect("logctl runs"), &line);
+    let ended = CommandOutput::wait(command.spawn().expect("logctl runs"), &line);
     ended.code(1).says("is being committed");
 }
 

@@ -8,7 +8,7 @@ use logd_client::coordination::{CreateMode, NewNode, NodeAcl, Session};
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 use crate::locks::{LISTEN, Running};
 
 fn address(broker: &Broker) -> String {
@@ -128,13 +128,13 @@ fn watch_prints_each_change_below_a_path() {
 }
 
 /// `state` is where the copy keeps its identity.
-fn run_copy(destination: &Broker, state: &Path, line: &[&str]) -> Ended {
+fn run_copy(destination: &Broker, state: &Path, line: &[&str]) -> CommandOutput {
     let line = [&["tree", "copy"], line].concat();
     let child = destination
         .command(&line)
         .env("XDG_STATE_HOME", state)
         .spawn();
-    Ended::of(child.expect("logctl runs"), &line)
+    CommandOutput::wait(child.expect("logctl runs"), &line)
 }
 
 #[test]

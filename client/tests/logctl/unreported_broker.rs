@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::broker::Broker;
 use crate::cluster::free_base_port;
-use crate::ended::Ended;
+use crate::command_output::CommandOutput;
 use crate::objects::until;
 
 /// Heartbeats keep their connections, while each query opens a new one.
@@ -84,7 +84,7 @@ fn no_status_command_overlooks_a_live_broker_that_does_not_respond() {
     until("every command names the broker", || {
         run("cluster health --wait healthy --timeout 3m").code(0);
         withholds.store(true, Ordering::SeqCst);
-        let results: Vec<Ended> = std::thread::scope(|scope| {
+        let results: Vec<CommandOutput> = std::thread::scope(|scope| {
             let running =
                 Vec::from_iter(pending.iter().map(|(line, ..)| scope.spawn(|| run(line))));
             running

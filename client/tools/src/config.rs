@@ -367,7 +367,7 @@ fn read_client(
     request_timeout: Option<Duration>,
 ) -> Setters<ClientBuilder> {
     type B = ClientBuilder;
-    let (mut set, usual) = (Setters::default(), RetryPolicy::default());
+    let (mut set, defaults) = (Setters::default(), RetryPolicy::default());
     set.add(B::client_id, p.text("client.id"));
     set.add(
         B::connect_timeout,
@@ -381,13 +381,13 @@ fn read_client(
     );
     set.add(B::auto_create_topics, p.flag("allow.auto.create.topics"));
     let retry = RetryPolicy {
-        backoff_min: p.millis("retry.backoff.ms").unwrap_or(usual.backoff_min),
+        backoff_min: p.millis("retry.backoff.ms").unwrap_or(defaults.backoff_min),
         backoff_max: p
             .millis("retry.backoff.max.ms")
-            .unwrap_or(usual.backoff_max),
+            .unwrap_or(defaults.backoff_max),
         give_up_after: p
             .millis("default.api.timeout.ms")
-            .unwrap_or(usual.give_up_after),
+            .unwrap_or(defaults.give_up_after),
     };
     set.add(B::retry, Some(retry));
     set

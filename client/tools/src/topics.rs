@@ -42,7 +42,7 @@ pub async fn remaps_compacted_keys(
     partitions: i32,
     becomes_compacted: bool,
 ) -> bool {
-    if !becomes_compacted && let Ok(settings) = admin.topic_settings(topic).await {
+    if !becomes_compacted && let Ok(settings) = admin.describe_topic_configs(topic).await {
         let policy = settings.iter().find(|one| one.name == "cleanup.policy");
         let policy = policy.and_then(|policy| policy.value.as_deref());
         if policy.is_some_and(|policy| !policy.contains("compact")) {
@@ -50,7 +50,7 @@ pub async fn remaps_compacted_keys(
         }
     }
     let all = Vec::from_iter((0..partitions).map(|index| (topic.to_owned(), index)));
-    let ends = admin.offsets(&all, OffsetAt::End).await;
+    let ends = admin.list_offsets(&all, OffsetAt::End).await;
     !ends.is_ok_and(|ends| ends.iter().all(|end| end.offset == Some(0)))
 }
 

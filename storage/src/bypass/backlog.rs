@@ -3,7 +3,7 @@
 use super::extent::Extent;
 use crate::DiskOptions;
 use crate::scheduler::window::WriteWindow;
-use crate::segment::ledger::Row;
+use crate::segment::index_format::IndexEntry;
 use crate::staged::StagedOperation;
 use crate::wal::group::{DESCRIPTOR_BYTES, Operation};
 use bytes::Bytes;
@@ -45,7 +45,7 @@ pub(crate) struct Backlog {
     /// A checkpoint waits for the number of the operation that brings `released` to this count.
     awaited: Option<(u64, LastOperation)>,
     /// The log is in the `BypassQueue`.
-    pub(super) is_listed: bool,
+    pub(super) is_queued: bool,
 }
 
 impl fmt::Debug for Backlog {
@@ -55,10 +55,11 @@ impl fmt::Debug for Backlog {
 }
 
 /// The index entry of an operation that has a payload for a segment which recovery would find again.
-fn bypassing_row(staged: &Staged) -> Option<&Row> {
+fn bypassable_entry(staged: &Staged) -> Option<&IndexEntry> {
     match (&staged.operation, &staged.segment) {
-        (Operation::Entry { row, .. }, Some(segment)) => {
-            (row.length > 0 && segment.is_named() && !segment.is_dropped()).then_some(row)
+        (Operation::Entry { index_entry, .. }, Some(segment)) => {
+            (index_entry.length > 0 && segment.is_recoverable() && !segment.is_dropped())
+                .then_some(index_entry)
         }
         _ => None,
     }
@@ -111,20 +112,21 @@ impl Backlog {
         let (mut extent_count, mut extent_bytes) = (0, 0);
         for staged in self.staged.iter().skip(count).take(entries_max) {
             // Positions start at 0 in the next segment.
-            let follows = |row: &&Row| end.is_none_or(|end| row.position == end);
-            let Some(row) = bypassing_row(staged).filter(follows) else {
+            let follows =
+                |index_entry: &&IndexEntry| end.is_none_or(|end| index_entry.position == end);
+            let Some(index_entry) = bypassable_entry(staged).filter(follows) else {
                 break;
             };
-            (count, end) = (count + 1, Some(row.end_position()));
-            bytes += u64::from(row.length);
+            (count, end) = (count + 1, Some(index_entry.end_position()));
+            bytes += u64::from(index_entry.length);
             if !staged.shares_group_with_next {
                 (extent_count, extent_bytes) = (count, bytes);
             }
-            if extent_bytes >= window.extent_bytes().max(options.placed_bytes_min) {
+            if extent_bytes >= window.extent_bytes().max(options.bypass_bytes_min) {
                 break;
             }
         }
-        if extent_count > 0 && extent_bytes >= options.placed_bytes_min {
+        if extent_count > 0 && extent_bytes >= options.bypass_bytes_min {
             return Some(Route::Extent(extent_count));
         }
         let first_end = self.staged.iter().position(|s| !s.shares_group_with_next)?;
@@ -132,8 +134,9 @@ impl Backlog {
     }
 
     /// Whether its first `count` operations, which are too few for an extent, should wait for more.
-    pub(super) fn lingers(&mut self, count: usize, now: Duration) -> bool {
-        let can_grow = count == self.len() && self.staged.back().and_then(bypassing_row).is_some();
+    pub(super) fn should_linger(&mut self, count: usize, now: Duration) -> bool {
+        let can_grow =
+            count == self.len() && self.staged.back().and_then(bypassable_entry).is_some();
         can_grow && now < *self.lingers_since.get_or_insert(now) + LINGER
     }
 
@@ -141,7 +144,7 @@ impl Backlog {
     pub(super) fn prefix(&self, count_max: usize, bytes_min: usize) -> (usize, usize) {
         let (mut count, mut bytes) = (0, 0);
         for staged in self.staged.range(..count_max) {
-            (count, bytes) = (count + 1, bytes + staged.operation.weight());
+            (count, bytes) = (count + 1, bytes + staged.operation.encoded_bytes());
             if bytes >= bytes_min && !staged.shares_group_with_next {
                 break;
             }
@@ -156,16 +159,16 @@ impl Backlog {
             _ => None,
         });
         let last = staged().next_back()?;
-        let row_of = |staged: &Staged| match staged.operation {
-            Operation::Entry { row, .. } => Some(row),
+        let index_entry_of = |staged: &Staged| match staged.operation {
+            Operation::Entry { index_entry, .. } => Some(index_entry),
             _ => None,
         };
         Some(Extent {
             segment: last.segment.clone()?,
             released_before: self.released,
             operations,
-            start: staged().find_map(row_of)?.position,
-            last: row_of(last)?,
+            start: staged().find_map(index_entry_of)?.position,
+            last: index_entry_of(last)?,
             payloads: payloads.collect(),
         })
     }
@@ -175,11 +178,16 @@ impl Backlog {
         self.released == extent.released_before
     }
 
-    pub(super) fn mark_placed(&mut self, extent: &Extent) {
+    pub(super) fn mark_bypassed(&mut self, extent: &Extent) {
         for staged in self.staged.range_mut(..extent.operations) {
-            if let Operation::Entry { row, placed, .. } = &mut staged.operation {
-                staged.shares_group_with_next = row.index != extent.last.index;
-                *placed = Some(match staged.shares_group_with_next {
+            if let Operation::Entry {
+                index_entry,
+                bypassed,
+                ..
+            } = &mut staged.operation
+            {
+                staged.shares_group_with_next = index_entry.index != extent.last.index;
+                *bypassed = Some(match staged.shares_group_with_next {
                     true => Bytes::new(),
                     false => extent.partial_block(),
                 });

@@ -1,9 +1,9 @@
 //! Consecutive payloads of one segment that are written and synced in one call.
 
 use crate::segment::SegmentFile;
-use crate::segment::ledger::Row;
+use crate::segment::index_format::IndexEntry;
 use crate::types::BLOCK_BYTES;
-use crate::wal::group::close_edge;
+use crate::wal::group::encode_partial_block;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(super) struct Extent {
     pub operations: usize,
     /// The position in the segment.
     pub start: u64,
-    pub last: Row,
+    pub last: IndexEntry,
     pub payloads: Vec<[Bytes; 2]>,
 }
 
@@ -37,6 +37,6 @@ impl Extent {
             }
         }
         parts.reverse();
-        close_edge(parts.concat())
+        encode_partial_block(parts.concat())
     }
 }

@@ -10,7 +10,7 @@ pub(crate) struct BypassQueue<L> {
     lists: Mutex<BypassLists<L>>,
     can_start: Condvar,
     /// Set until the committer has seen a newly waiting log.
-    pub has_news: AtomicBool,
+    pub has_new_waiter: AtomicBool,
 }
 
 struct BypassLists<L> {
@@ -32,7 +32,7 @@ impl<L> BypassQueue<L> {
                 is_closed: false,
             }),
             can_start: Condvar::default(),
-            has_news: AtomicBool::new(false),
+            has_new_waiter: AtomicBool::new(false),
         }
     }
 
@@ -72,7 +72,7 @@ impl<L> BypassQueue<L> {
 
     /// Hands the waiting logs to the committer.
     pub(super) fn take_waiting(&self) -> Vec<Arc<L>> {
-        self.has_news.store(false, Ordering::Release);
+        self.has_new_waiter.store(false, Ordering::Release);
         std::mem::take(&mut self.lists.lock().waiting)
     }
 

@@ -1,7 +1,7 @@
 use super::*;
 use crate::vfs::{Fault, SimFs, Vfs};
 use crate::wal::group::DESCRIPTOR_BYTES;
-use crate::{Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions, Pump};
+use crate::{Disk, DiskOptions, Entry, EntryId, Log, LogEntryKind, LogKey, LogOptions, Pump};
 use proptest::prelude::*;
 use std::collections::VecDeque;
 use std::path::Path;
@@ -15,7 +15,7 @@ fn open(fs: &SimFs) -> (Disk, Log) {
     let options = DiskOptions {
         wal_file_bytes: 256 << 10,
         reserve_bytes: 0,
-        placed_bytes_min: 600,
+        bypass_bytes_min: 600,
         pump: Pump::Manual,
         ..DiskOptions::default()
     };
@@ -34,7 +34,7 @@ fn append(log: &Log, index: u64) {
 fn entry(index: u64, length: usize) -> Entry {
     Entry {
         id: EntryId { term: 1, index },
-        kind: Kind::Data,
+        kind: LogEntryKind::Data,
         base_offset: index as i64,
         records: 1,
         max_timestamp: 1,
@@ -50,8 +50,8 @@ fn a_file_never_has_a_gap_and_a_power_cut_takes_nothing_acknowledged() {
     for (power, late) in (1..90).flat_map(|power| [(power, 3), (power, 7)]) {
         let fs = SimFs::new(power);
         let (disk, log) = open(&fs);
-        disk.write_once().unwrap();
-        fs.inject(Fault::RuinedBlocks(true));
+        disk.enable_wal_bypass().unwrap();
+        fs.inject(Fault::TornBlocks(true));
         fs.inject(Fault::PowerAfter(power));
         let engine = log.0.engine.clone();
         for index in 0..30 {
@@ -68,8 +68,8 @@ fn a_file_never_has_a_gap_and_a_power_cut_takes_nothing_acknowledged() {
         let entries = log.entries(0, 100, usize::MAX).unwrap();
         let when = format!("power cut at {power}, {durable} of {}", entries.len());
         assert!(entries.len() as u64 >= durable, "{when}");
-        let sound = |e: &Entry| e.body.iter().all(|b| *b == e.id.index as u8);
-        assert!(entries.iter().all(sound), "{when}");
+        let is_valid = |e: &Entry| e.body.iter().all(|b| *b == e.id.index as u8);
+        assert!(entries.iter().all(is_valid), "{when}");
     }
 }
 
@@ -77,21 +77,21 @@ fn a_file_never_has_a_gap_and_a_power_cut_takes_nothing_acknowledged() {
 fn a_group_takes_as_much_as_it_can_carry() {
     let fs = SimFs::new(1);
     let (disk, log) = open(&fs);
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     for index in 0..400 {
         append(&log, index);
     }
     let engine = log.0.engine.clone();
     let mut committer = disk.0.workers.committer.lock();
     let mut groups = 0;
-    while committer.step(&engine).moved() {
+    while committer.step(&engine).made_progress() {
         groups += 1;
     }
     drop(committer);
     let stats = disk.stats();
     assert_eq!(stats.operations, 401, "with the segment's beginning");
     assert!(
-        groups < 4 && stats.placed_bytes > 400_000,
+        groups < 4 && stats.bypassed_bytes > 400_000,
         "{groups} {stats:?}"
     );
     while disk.pump() {}
@@ -99,18 +99,18 @@ fn a_group_takes_as_much_as_it_can_carry() {
 }
 
 #[test]
-fn nothing_is_placed_where_no_space_can_be_reserved() {
+fn the_wal_is_not_bypassed_where_no_space_can_be_reserved() {
     let fs = SimFs::new(1);
     fs.reserve_nothing();
     let (disk, log) = open(&fs);
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     for index in 0..50 {
         append(&log, index);
         disk.pump();
     }
     while disk.pump() {}
     assert_eq!(
-        (disk.stats().placed_bytes, disk.space().poisoned),
+        (disk.stats().bypassed_bytes, disk.space().poisoned),
         (0, None)
     );
     assert_eq!(log.entries(0, 50, usize::MAX).unwrap().len(), 50);
@@ -122,13 +122,13 @@ fn more_small_entries_than_a_group_describes_go_in_several() {
     const ENTRIES: u64 = 10_000;
     let fs = SimFs::new(1);
     let (disk, log) = open(&fs);
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     let entries = (0..ENTRIES).map(|index| entry(index, 10)).collect();
     log.append(entries, Box::new(|_| {})).unwrap();
     while disk.pump() {}
     assert_eq!(log.bounds().durable.map(|id| id.index + 1), Some(ENTRIES));
     let stats = disk.stats();
-    let descriptor_bytes = stats.placed_bytes as usize / 40 * DESCRIPTOR_BYTES;
+    let descriptor_bytes = stats.bypassed_bytes as usize / 40 * DESCRIPTOR_BYTES;
     let group_bytes = log.0.engine.options.group_bytes_max();
     assert!(descriptor_bytes > group_bytes, "{stats:?}");
     let found = log.entries(0, ENTRIES, usize::MAX).unwrap();
@@ -167,7 +167,7 @@ fn finish_extent((log, extent): (Arc<LogInner>, Option<Extent>)) {
 #[test]
 fn a_small_append_is_durable_while_an_earlier_extent_is_in_flight() {
     let (disk, bulk) = open(&SimFs::new(1));
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     let light = disk.open_log(OTHER, LogOptions::default()).unwrap();
     append_sized(&bulk, 100_000);
     assert_eq!(disk.oldest_pending_write(), Some(1), "a backlog counts");
@@ -189,13 +189,13 @@ fn a_small_append_is_durable_while_an_earlier_extent_is_in_flight() {
         (durable_entries(&bulk), disk.oldest_pending_write()),
         (4, None)
     );
-    assert_eq!(disk.stats().placed_bytes, 100_030);
+    assert_eq!(disk.stats().bypassed_bytes, 100_030);
 }
 
 #[test]
 fn a_short_heavy_backlog_waits_to_grow_only_beside_an_extent_and_not_for_long() {
     let (disk, bulk) = open(&SimFs::new(1));
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     let (engine, log) = (
         &bulk.0.engine,
         disk.open_log(OTHER, LogOptions::default()).unwrap(),
@@ -213,7 +213,7 @@ fn a_short_heavy_backlog_waits_to_grow_only_beside_an_extent_and_not_for_long() 
     let _in_flight = start_extent(engine).unwrap();
     assert!(is_held());
     let later = engine.scheduler.now() + std::time::Duration::from_millis(10);
-    assert!(!log.0.state.lock().backlog.lingers(1, later));
+    assert!(!log.0.state.lock().backlog.should_linger(1, later));
     append_sized(&log, 400);
     assert_eq!(start_extent(engine).unwrap().1.unwrap().operations, 2);
 }
@@ -221,7 +221,7 @@ fn a_short_heavy_backlog_waits_to_grow_only_beside_an_extent_and_not_for_long() 
 #[test]
 fn an_extent_waits_until_the_wal_has_the_block_that_it_shares() {
     let (disk, log) = open(&SimFs::new(1));
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     let engine = &log.0.engine;
     append_sized(&log, 5_000);
     finish_extent(start_extent(engine).unwrap());
@@ -234,7 +234,7 @@ fn an_extent_waits_until_the_wal_has_the_block_that_it_shares() {
 #[test]
 fn a_group_never_ends_inside_an_extent() {
     let (disk, log) = open(&SimFs::new(1));
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     let engine = &log.0.engine;
     (0..10).for_each(|_| append_sized(&log, 700));
     finish_extent(start_extent(engine).unwrap());
@@ -246,7 +246,7 @@ fn a_group_never_ends_inside_an_extent() {
 fn a_disk_that_fails_or_closes_fails_the_backlog() {
     for fails in [false, true] {
         let (disk, log) = open(&SimFs::new(1));
-        disk.write_once().unwrap();
+        disk.enable_wal_bypass().unwrap();
         let (sender, outcome) = std::sync::mpsc::channel();
         let done = move |result: io::Result<()>| sender.send(result.is_ok()).unwrap();
         log.append(vec![entry(0, 5_000)], Box::new(done)).unwrap();
@@ -263,7 +263,7 @@ fn a_disk_that_fails_or_closes_fails_the_backlog() {
 fn a_segment_does_not_sync_after_an_extent_received_the_writeback_error() {
     let fs = SimFs::new(1);
     let (disk, log) = open(&fs);
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     append_sized(&log, 100);
     while disk.pump() {}
     append_sized(&log, 5_000);
@@ -302,7 +302,7 @@ fn writer_threads_keep_every_log_moving_across_truncations_and_checkpoints() {
     let options = DiskOptions {
         wal_file_bytes: 256 << 10,
         reserve_bytes: 0,
-        placed_bytes_min: 600,
+        bypass_bytes_min: 600,
         ..DiskOptions::default()
     };
     let start = || {
@@ -323,7 +323,7 @@ fn writer_threads_keep_every_log_moving_across_truncations_and_checkpoints() {
     };
     let length = |index: u64| [4_000, 100, 9_000, 700][index as usize % 4];
     let disk = start().unwrap();
-    disk.write_once().unwrap();
+    disk.enable_wal_bypass().unwrap();
     let fill = |log: Log| {
         let (sender, outcomes) = std::sync::mpsc::sync_channel(ENTRIES as usize);
         for index in 0..ENTRIES {
@@ -396,11 +396,11 @@ proptest! {
     ) {
         let fs = SimFs::new(power);
         let (disk, first) = open(&fs);
-        disk.write_once().unwrap();
+        disk.enable_wal_bypass().unwrap();
         let small_segments = LogOptions { segment_bytes: 20_000, segment_ms: None };
         let logs = [first, disk.open_log(OTHER, small_segments).unwrap()];
         let engine = logs[0].0.engine.clone();
-        fs.inject(Fault::RuinedBlocks(true));
+        fs.inject(Fault::TornBlocks(true));
         fs.inject(Fault::PowerAfter(power));
         let (mut in_flight, mut has_checkpoint) = (VecDeque::new(), false);
         for action in actions {
@@ -414,7 +414,7 @@ proptest! {
                 Action::Checkpoint => {
                     in_flight.drain(..).for_each(finish_extent);
                     // A checkpoint drops the partial blocks, so only torn sectors are survived after it.
-                    fs.inject(Fault::RuinedBlocks(false));
+                    fs.inject(Fault::TornBlocks(false));
                     has_checkpoint |= disk.checkpoint().is_ok();
                 }
             }

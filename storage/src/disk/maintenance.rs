@@ -5,7 +5,7 @@ use crate::checkpoint::pacing::Pause;
 use crate::engine::Engine;
 use crate::log::inner::LogInner;
 use crate::vfs::is_shortage;
-use crate::{copier, room, trash};
+use crate::{copier, space_advice, trash};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -16,14 +16,14 @@ pub(super) const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// The trash is emptied in slices of at most this long, with equally long pauses for other I/O. A
 /// deleted topic may have thousands of files.
-const REMOVAL: Duration = Duration::from_millis(20);
+const REMOVAL_SLICE: Duration = Duration::from_millis(20);
 
 impl DiskInner {
     /// How much more free space the disk needs for its reserve, and at least for another WAL file.
     fn missing_bytes(&self) -> u64 {
         let options = &self.engine.options;
-        let wanted = options.reserve_bytes.max(options.wal_file_bytes);
-        wanted.saturating_sub(self.free_space().0)
+        let needed = options.reserve_bytes.max(options.wal_file_bytes);
+        needed.saturating_sub(self.free_space().0)
     }
 
     pub(super) fn is_checkpoint_due(&self, since_last: Duration) -> bool {
@@ -61,7 +61,9 @@ impl DiskInner {
     /// because the copies of replayed entries may take it first.
     pub(super) fn reclaim_wal_before_first_write(&self) {
         let engine = &self.engine;
-        if self.free_space().0 < room::needed_bytes(&engine.options) && engine.can_free_wal() {
+        if self.free_space().0 < space_advice::needed_bytes(&engine.options)
+            && engine.can_free_wal()
+        {
             self.reclaim_wal(Duration::MAX, None);
         }
     }
@@ -90,7 +92,7 @@ pub(super) fn run(engine: &Engine, disk: &Weak<DiskInner>) {
             prepare_ahead(engine);
             copier::sync_if_due(engine);
             has_trash |= engine.trash.lock().bytes > 0;
-            has_trash = has_trash && trash::free_round(engine, REMOVAL / 2);
+            has_trash = has_trash && trash::free_round(engine, REMOVAL_SLICE / 2);
             // If this is the last handle, it keeps the directory locked.
             inner.may_pace() && Arc::strong_count(&inner) > 1
         };
@@ -104,11 +106,11 @@ pub(super) fn run(engine: &Engine, disk: &Weak<DiskInner>) {
         copier::sync_if_due(engine);
         drop(inner);
         engine.removals.forget_removed(&*engine.fs);
-        let removes = trash::free_round(engine, REMOVAL);
+        let removes = trash::free_round(engine, REMOVAL_SLICE);
         let left = interval.saturating_sub(interval_start.elapsed());
         // An overdue checkpoint has nothing to do while nobody writes, so this is not checked often.
         let sleep = match removes {
-            true => REMOVAL,
+            true => REMOVAL_SLICE,
             false if left.is_zero() => SLEEP_MAX,
             false => left.clamp(SLEEP_MIN, SLEEP_MAX),
         };

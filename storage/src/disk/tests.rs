@@ -7,7 +7,7 @@ mod trash_steps;
 use super::maintenance::{SLEEP_MAX, SLEEP_MIN, prepare_ahead};
 use super::*;
 use crate::vfs::{Fault, RealFs, SimFs};
-use crate::{Entry, EntryId, Kind, Part, Want};
+use crate::{Entry, EntryId, LogEntryKind, SegmentPart, TransferPosition};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -19,7 +19,7 @@ fn options() -> DiskOptions {
         wal_budget_bytes: 2 * FILE_BYTES,
         checkpoint_every: Duration::MAX,
         reserve_bytes: 0,
-        placed_bytes_min: 4 << 10,
+        bypass_bytes_min: 4 << 10,
         pump: Pump::Manual,
         ..DiskOptions::default()
     }
@@ -42,7 +42,7 @@ fn next_entry(log: &Log, bytes: usize) -> Entry {
             term: 1,
             index: base_offset as u64,
         },
-        kind: Kind::Data,
+        kind: LogEntryKind::Data,
         base_offset,
         records: 1,
         max_timestamp: 1,
@@ -60,17 +60,24 @@ fn append(log: &Log, bytes: usize) {
 fn run_until_idle(disk: &Disk) {
     let has_worked = || {
         prepare_ahead(&disk.0.engine);
-        let copy = || disk.0.workers.copier.lock().round(&disk.0.engine).moved();
+        let copy = || {
+            disk.0
+                .workers
+                .copier
+                .lock()
+                .round(&disk.0.engine)
+                .made_progress()
+        };
         disk.pump_wal() || copy() || disk.0.reclaim_wal(SLEEP_MAX, None)
     };
     assert!((0..1_000).any(|_| !has_worked()), "the work never ends");
 }
 
 fn assert_writes_resume(disk: &Disk) {
-    let (sender, relieved) = std::sync::mpsc::channel();
-    disk.when_relieved(Box::new(move || sender.send(()).unwrap()));
+    let (sender, unsaturated) = std::sync::mpsc::channel();
+    disk.when_unsaturated(Box::new(move || sender.send(()).unwrap()));
     run_until_idle(disk);
-    assert!(relieved.try_recv().is_ok(), "{:?}", disk.stats());
+    assert!(unsaturated.try_recv().is_ok(), "{:?}", disk.stats());
     assert!(!disk.is_saturated() && disk.space().accepting);
 }
 
@@ -95,7 +102,7 @@ fn a_failing_checkpoint_is_reported_until_one_succeeds() {
     let fs = SimFs::new(1);
     let disk = open(&fs, options());
     fill_wal_during_checkpoint(&disk);
-    disk.when_relieved(Box::new(|| {}));
+    disk.when_unsaturated(Box::new(|| {}));
     fs.inject(Fault::Descriptors(true));
     assert!(disk.0.reclaim_wal(Duration::ZERO, None));
     let health = disk.health();
@@ -181,7 +188,7 @@ fn log_with_segments(disk: &Disk, count: usize) -> (Log, EntryId) {
 }
 
 #[test]
-fn maps_stay_within_their_limit_whoever_holds_them() {
+fn maps_stay_within_their_limit_while_readers_hold_them() {
     const OPEN_MAX: usize = 12;
     let dir = tempfile::tempdir().unwrap();
     let options = DiskOptions {
@@ -215,12 +222,12 @@ fn dropped_segments_stay_until_their_last_transfer_ends() {
     log.purge_to(last, Box::new(|_| {})).unwrap();
     for transfer in transfers {
         run_until_idle(&disk);
-        let want = Want {
+        let at = TransferPosition {
             segment: 1,
-            part: Part::Log,
+            part: SegmentPart::Log,
             position: 0,
         };
-        assert_eq!(transfer.piece(want, 10).unwrap()[..], [1]);
+        assert_eq!(transfer.read_chunk(at, 10).unwrap()[..], [1]);
         assert!(disk.0.engine.removals.deferred_since().is_some());
     }
     run_until_idle(&disk);
@@ -234,11 +241,11 @@ fn a_log_keeps_no_slice_of_a_receive_buffer_a_wal_group_or_a_checkpoint() {
     let mut disk = open(&fs, options());
     let (log, buffer) = (log_of(&disk, 0), bytes::Bytes::from(vec![7; 1_000]));
     let command = Entry {
-        kind: Kind::Control(2),
+        kind: LogEntryKind::Control(2),
         body: buffer.slice(..8),
         ..next_entry(&log, 0)
     };
-    let captured = crate::Captured {
+    let captured = crate::CapturedState {
         applied: command.id,
         state: "state".into(),
     };
@@ -286,14 +293,14 @@ proptest! {
     #[test]
     fn writes_resume_under_any_settings(
         options in any_options(),
-        write_once: bool,
+        bypasses_wal: bool,
         steps in prop::collection::vec((0..12u8, 0..3u32, 1..40_000usize), 1..30),
     ) {
         let fs = SimFs::new(1);
         let start = || {
             let disk = open(&fs, options.clone());
-            if write_once {
-                disk.write_once().unwrap();
+            if bypasses_wal {
+                disk.enable_wal_bypass().unwrap();
             }
             disk
         };

@@ -1,35 +1,35 @@
 //! Reads what recovery would give a log's owner: the last captured state, and the data entries
 //! after it.
 
-use super::placed::Following;
-use super::{Directory, Finding, LogImage};
-use crate::segment::ledger::Row;
-use crate::wal::Position;
+use super::bypassed::BypassedPayloads;
+use super::{DataDirectory, Finding, LogImage};
+use crate::segment::index_format::IndexEntry;
+use crate::wal::WalPosition;
 use crate::wal::group::Operation;
-use crate::{Captured, Kind, LogKey};
+use crate::{CapturedState, LogEntryKind, LogKey};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The result of [`Directory::read_log`].
+/// The result of [`DataDirectory::read_log`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct LogContents {
-    pub captured: Option<Captured>,
+    pub captured: Option<CapturedState>,
     /// The data entries after the captured state, with their payloads, by index.
-    pub entries: BTreeMap<u64, (Row, Bytes)>,
+    pub entries: BTreeMap<u64, (IndexEntry, Bytes)>,
 }
 
-impl Directory {
+impl DataDirectory {
     /// Holds the whole result in memory, so it suits logs whose owner captures its state often. A log that does not exist is empty.
     ///
     /// # Errors
     /// If a needed file is damaged, or a running process has just replaced it.
     pub fn read_log(&self, key: LogKey) -> Result<LogContents, Finding> {
         self.format()?;
-        let mut image = LogImage::of(key);
-        let mut from = Position {
+        let mut image = LogImage::empty(key);
+        let mut from = WalPosition {
             sequence: 1,
-            ..Position::default()
+            ..WalPosition::default()
         };
         if let Some(checkpoint) = self.checkpoint()? {
             from = checkpoint.head.position;
@@ -48,8 +48,8 @@ impl Directory {
             start: image.purged.map_or(0, |id| id.index + 1),
             checkpointed_end: u64::MAX,
         };
-        let (files, mut placed) = (self.wal()?, Following::from(self, &image));
-        for group in &files.sound_chain(from)?.groups {
+        let (files, mut bypassed) = (self.wal()?, BypassedPayloads::from(self, &image));
+        for group in &files.valid_chain(from)?.groups {
             let damaged = || {
                 let what = "a group does not match its checksums";
                 Finding::damage(&files.path(group.file), group.at, what)
@@ -57,7 +57,7 @@ impl Directory {
             let operations = files.operations(group)?.ok_or_else(damaged)?;
             for (number, (log, operation)) in (group.header.first_op..).zip(operations) {
                 if log == key && number > image.last_op {
-                    placed.note(number, &operation);
+                    bypassed.apply(number, &operation);
                     replay.apply(operation);
                 }
             }
@@ -67,22 +67,26 @@ impl Directory {
         let captured = contents.captured.as_ref();
         let first = captured.map_or(0, |captured| captured.applied.index + 1);
         let first = first.max(replay.start);
-        for found in placed.payloads(self) {
-            let (_, row, payload) = found?;
-            contents.entries.insert(row.index, (row, payload));
+        for found in bypassed.payloads(self) {
+            let (_, index_entry, payload) = found?;
+            contents
+                .entries
+                .insert(index_entry.index, (index_entry, payload));
         }
         let needed = first..replay.checkpointed_end;
         for segment in &image.segments {
             if segment.last.index < needed.start || segment.base_index >= needed.end {
                 continue;
             }
-            let reader = self.segment(&self.ledger_path(key, segment))?;
-            let rows = segment.rows.min(needed.end - segment.base_index);
-            for found in reader.rows(rows) {
-                let row = found?.row;
-                if row.kind == Kind::Data && needed.contains(&row.index) {
-                    let payload = reader.payload(&row)?;
-                    contents.entries.insert(row.index, (row, payload));
+            let reader = self.segment(&self.index_path(key, segment))?;
+            let entry_count = segment.entry_count.min(needed.end - segment.base_index);
+            for found in reader.index_entries(entry_count) {
+                let index_entry = found?.index_entry;
+                if index_entry.kind == LogEntryKind::Data && needed.contains(&index_entry.index) {
+                    let payload = reader.payload(&index_entry)?;
+                    contents
+                        .entries
+                        .insert(index_entry.index, (index_entry, payload));
                 }
             }
         }
@@ -104,17 +108,19 @@ impl LogReplay {
     fn apply(&mut self, operation: Operation) {
         let (applied, state) = match operation {
             Operation::Entry {
-                row,
+                index_entry,
                 body,
-                placed: None,
+                bypassed: None,
                 ..
-            } if row.kind == Kind::Data => {
-                self.contents.entries.insert(row.index, (row, body));
+            } if index_entry.kind == LogEntryKind::Data => {
+                self.contents
+                    .entries
+                    .insert(index_entry.index, (index_entry, body));
                 return;
             }
             Operation::Truncate { keep, .. } => return self.truncate(keep.map_or(0, |i| i + 1)),
             Operation::Purge { upto, .. }
-            | Operation::Settle {
+            | Operation::MoveToBase {
                 upto: Some(upto), ..
             } => {
                 self.start = self.start.max(upto.index + 1);
@@ -139,7 +145,7 @@ impl LogReplay {
             Operation::Capture { applied, state } => (applied, state),
             _ => return,
         };
-        self.contents.captured = Some(Captured { applied, state });
+        self.contents.captured = Some(CapturedState { applied, state });
     }
 
     fn truncate(&mut self, end: u64) {

@@ -7,7 +7,7 @@
 
 use crate::log::Log;
 use crate::log::state::Segment;
-use crate::segment::last_write::Look;
+use crate::segment::last_write::LastWrite;
 use std::collections::HashMap;
 use std::time::{Instant, UNIX_EPOCH};
 
@@ -15,9 +15,11 @@ impl Segment {
     /// The newest record's timestamp. If no record has one, this is the time of the last write, or
     /// -1 until that has been determined.
     pub fn newest_ms(&self) -> i64 {
-        let looked = self.look.filter(|look| look.rows == self.rows);
+        let current = self
+            .last_write
+            .filter(|last_write| last_write.entry_count == self.entry_count);
         match self.max_timestamp {
-            ..0 => looked.map_or(-1, |look| look.written_ms),
+            ..0 => current.map_or(-1, |last_write| last_write.written_ms),
             time => time,
         }
     }
@@ -39,7 +41,7 @@ impl Segment {
     }
 
     fn written_before_this_start_ms(&self) -> Option<i64> {
-        let all = self.rows <= self.file.inherited().0;
+        let all = self.entry_count <= self.file.inherited().0;
         all.then(|| self.file_written_ms()).flatten()
     }
 }
@@ -48,24 +50,30 @@ impl Log {
     /// Estimates the last write of each segment without timestamps, which [`Log::segments`] then
     /// reports. Call it periodically: a write is dated to the first call that sees it. May touch
     /// the disk.
-    pub fn look_at_ages(&self, now_ms: i64, at: Instant) {
-        let timeless: Vec<Segment> = {
+    pub fn update_segment_ages(&self, now_ms: i64, at: Instant) {
+        let without_timestamps: Vec<Segment> = {
             let state = self.0.state.lock();
             let segments = state.all_segments();
             segments.filter(|s| s.max_timestamp < 0).cloned().collect()
         };
-        let looks: HashMap<u64, Look> = timeless
+        let last_writes: HashMap<u64, LastWrite> = without_timestamps
             .iter()
             .map(|segment| {
-                let of_before = || segment.written_before_this_start_ms();
-                let look = Look::new(segment.rows, segment.look, of_before, now_ms, at);
-                (segment.file.id, look)
+                let file_time = || segment.written_before_this_start_ms();
+                let last_write = LastWrite::new(
+                    segment.entry_count,
+                    segment.last_write,
+                    file_time,
+                    now_ms,
+                    at,
+                );
+                (segment.file.id, last_write)
             })
             .collect();
         let state = &mut *self.0.state.lock();
         for segment in state.base.iter_mut().chain(&mut state.segments) {
-            if let Some(look) = looks.get(&segment.file.id) {
-                segment.look = Some(*look);
+            if let Some(last_write) = last_writes.get(&segment.file.id) {
+                segment.last_write = Some(*last_write);
             }
         }
     }

@@ -7,10 +7,10 @@
 use crate::EntryId;
 use crate::error::ReadError;
 use crate::log::inner::LogInner;
-use crate::log::read::{Limit, ReadPlan};
-use crate::log::state::{Dropped, Segment, State, TermStart};
-use crate::segment::Ledger;
-use crate::segment::ledger::Row;
+use crate::log::read::{ReadLimit, ReadPlan};
+use crate::log::state::{DroppedSegments, LogState, Segment, TermStart};
+use crate::segment::SegmentIndex;
+use crate::segment::index_format::IndexEntry;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -21,12 +21,12 @@ pub(crate) struct Base {
     pub terms: Vec<TermStart>,
 }
 
-impl State {
+impl LogState {
     /// The last entry up to which a purge may go if it is to keep a base: the end of a segment that
     /// is completely in its files.
-    pub fn base_point(&self, upto: EntryId) -> Option<EntryId> {
+    pub fn last_purgeable(&self, upto: EntryId) -> Option<EntryId> {
         let whole = |s: &&Segment| {
-            s.sealed && s.last.index <= upto.index && s.file.written_rows() >= s.rows
+            s.sealed && s.last.index <= upto.index && s.file.written_entries() >= s.entry_count
         };
         self.segments
             .iter()
@@ -37,16 +37,16 @@ impl State {
 
     /// The first part, up to `upto`, of the Raft log's segment that continues after `upto`.
     pub fn first_part(&self, upto: EntryId) -> Result<Option<Segment>, ReadError> {
-        let goes_on = |s: &&Segment| s.file.base_index <= upto.index && upto.index < s.last.index;
-        let segment = self.segments.iter().find(goes_on);
-        let Some((segment, row)) = segment.zip(self.row(upto.index)?) else {
+        let continues = |s: &&Segment| s.file.base_index <= upto.index && upto.index < s.last.index;
+        let segment = self.segments.iter().find(continues);
+        let Some((segment, index_entry)) = segment.zip(self.index_entry(upto.index)?) else {
             return Ok(None);
         };
         Ok(Some(Segment {
-            rows: upto.index - segment.file.base_index + 1,
-            bytes: row.end_position(),
+            entry_count: upto.index - segment.file.base_index + 1,
+            bytes: index_entry.end_position(),
             last: upto,
-            next_offset: row.end_offset(),
+            next_offset: index_entry.end_offset(),
             sealed: true,
             ..segment.clone()
         }))
@@ -54,7 +54,7 @@ impl State {
 
     /// Moves the segments up to `upto`, which is the last entry of one, into the base. Then drops
     /// the base's segments below `floor`.
-    pub fn settle(&mut self, upto: Option<EntryId>, floor: i64) -> Dropped {
+    pub fn move_to_base(&mut self, upto: Option<EntryId>, floor: i64) -> DroppedSegments {
         if let Some(upto) = upto.filter(|u| self.purged.is_none_or(|p| p.index < u.index)) {
             let whole = self
                 .segments
@@ -67,7 +67,11 @@ impl State {
                 .filter(|s| !s.sealed)
                 .for_each(Segment::seal);
             self.base.extend(moved);
-            while self.tail.front().is_some_and(|t| t.row.index <= upto.index) {
+            while self
+                .tail
+                .front()
+                .is_some_and(|t| t.index_entry.index <= upto.index)
+            {
                 self.tail.pop_front();
             }
             self.control = self.control.split_off(&(upto.index + 1));
@@ -87,7 +91,7 @@ impl State {
 
     /// Replaces the base's segments that cover the same entries as `new`. Returns `None` if there
     /// are none.
-    pub fn rewrite(&mut self, new: &Segment) -> Option<Dropped> {
+    pub fn rewrite(&mut self, new: &Segment) -> Option<DroppedSegments> {
         let begins = |s: &Segment| s.file.base_index == new.file.base_index;
         let from = self.base.iter().position(begins)?;
         let to = self.base.iter().position(|s| s.last == new.last)?;
@@ -106,7 +110,7 @@ impl State {
         state: Bytes,
         next_offset: i64,
         base: Base,
-    ) -> Dropped {
+    ) -> DroppedSegments {
         self.fenced = None;
         let old = std::mem::take(&mut self.base);
         let mut dropped = self.clear(Some(upto), next_offset);
@@ -119,30 +123,30 @@ impl State {
 }
 
 /// Where an offset is.
-enum Below {
+enum OffsetLocation {
     /// In the base, at this ordinal of this segment.
-    At(Segment, u64),
+    InBase(Segment, u64),
     /// In the Raft log, from this offset on.
-    No(i64),
+    InRaftLog(i64),
 }
 
 impl Segment {
     /// The segment's entry count and index. Fails if a full disk kept recovery from writing all its
     /// entries.
-    pub fn whole(&self) -> Result<(u64, Ledger), ReadError> {
+    pub fn complete_index(&self) -> Result<(u64, SegmentIndex), ReadError> {
         // Checked first, because an index without a header is unwritten rather than corrupt.
-        if self.file.written_rows() < self.rows {
-            let path = self.file.ledger_path.clone();
+        if self.file.written_entries() < self.entry_count {
+            let path = self.file.index_path.clone();
             return Err(ReadError::Moved { path });
         }
-        self.readable()
+        self.readable_index()
     }
 }
 
 impl LogInner {
     /// Finds the first offset in the base from this one on. A segment that moves into the base
     /// meanwhile is found there or in the Raft log, never in neither.
-    fn seek_base(&self, offset: i64) -> Result<Below, ReadError> {
+    fn seek_base(&self, offset: i64) -> Result<OffsetLocation, ReadError> {
         let mut offset = offset;
         loop {
             let segment = {
@@ -151,13 +155,13 @@ impl LogInner {
                 match state.base.get(at) {
                     Some(segment) => segment.clone(),
                     // There may be a hole after the last segment.
-                    None => return Ok(Below::No(offset.max(state.start_offset))),
+                    None => return Ok(OffsetLocation::InRaftLog(offset.max(state.start_offset))),
                 }
             };
-            let (rows, ledger) = segment.whole()?;
-            let row = ledger.partition_point(0, |r| r.end_offset() <= offset)?;
-            if row < rows {
-                return Ok(Below::At(segment, row));
+            let (entry_count, segment_index) = segment.complete_index()?;
+            let ordinal = segment_index.partition_point(0, |r| r.end_offset() <= offset)?;
+            if ordinal < entry_count {
+                return Ok(OffsetLocation::InBase(segment, ordinal));
             }
             offset = segment.next_offset;
         }
@@ -165,17 +169,19 @@ impl LogInner {
 
     /// The first entry of the Raft log that ends after an offset; `Err` if the offset is in the
     /// base by now.
-    pub fn find_above(&self, offset: i64) -> Result<Result<Option<Row>, ()>, ReadError> {
+    pub fn find_above(&self, offset: i64) -> Result<Result<Option<IndexEntry>, ()>, ReadError> {
         let found = self.find_offset(offset)?;
         let moved = self.state.lock().start_offset > offset;
         Ok(if moved { Err(()) } else { Ok(found) })
     }
 
-    pub fn find(&self, offset: i64) -> Result<Option<Row>, ReadError> {
+    pub fn find(&self, offset: i64) -> Result<Option<IndexEntry>, ReadError> {
         loop {
             match self.seek_base(offset)? {
-                Below::At(segment, row) => return segment.whole()?.1.row(row).map(Some),
-                Below::No(above) => {
+                OffsetLocation::InBase(segment, ordinal) => {
+                    return segment.complete_index()?.1.entry(ordinal).map(Some);
+                }
+                OffsetLocation::InRaftLog(above) => {
                     if let Ok(found) = self.find_above(above)? {
                         return Ok(found);
                     }
@@ -189,15 +195,18 @@ impl LogInner {
     pub fn gather_base(
         self: &Arc<Self>,
         offset: i64,
-        limit: &Limit,
+        limit: &ReadLimit,
         plan: &mut ReadPlan,
     ) -> Result<Option<i64>, ReadError> {
         let mut offset = offset;
         loop {
             match self.seek_base(offset)? {
-                Below::No(above) => return Ok(Some(above)),
-                Below::At(segment, row) => {
-                    if self.gather_segment(&segment, row, limit, plan)?.is_none() {
+                OffsetLocation::InRaftLog(above) => return Ok(Some(above)),
+                OffsetLocation::InBase(segment, ordinal) => {
+                    if self
+                        .gather_segment(&segment, ordinal, limit, plan)?
+                        .is_none()
+                    {
                         return Ok(None);
                     }
                     offset = segment.next_offset;

@@ -2,11 +2,11 @@
 
 use crate::error::RewriteError;
 use crate::log::Log;
-use crate::log::files::Incoming;
 use crate::log::segment_writer::SegmentWriter;
 use crate::log::state::TermStart;
-use crate::segment::ledger::Row;
-use crate::{EntryId, Kind};
+use crate::log::transfer::IncomingFiles;
+use crate::segment::index_format::IndexEntry;
+use crate::{EntryId, LogEntryKind};
 use std::ops::Range;
 
 /// The log is unchanged until the result is passed to [`Log::install_snapshot`]. Dropping either removes the files.
@@ -15,7 +15,7 @@ use std::ops::Range;
 pub struct Importer {
     log: Log,
     segment_bytes: u64,
-    sealed: Incoming,
+    sealed: IncomingFiles,
     active: Option<SegmentWriter>,
     /// The terms that begin in the active segment.
     terms: Vec<TermStart>,
@@ -26,7 +26,7 @@ pub struct Importer {
 impl Log {
     /// Starts an import of records from `start_offset` on. The first entry may begin below it.
     pub fn importer(&self, start_offset: i64) -> Importer {
-        let sealed = Incoming::empty(self.clone());
+        let sealed = IncomingFiles::empty(self.clone());
         Importer {
             log: self.clone(),
             segment_bytes: self.0.state.lock().options.segment_bytes.into(),
@@ -74,18 +74,18 @@ impl Importer {
                 index,
             )?),
         };
-        let row = Row {
+        let index_entry = IndexEntry {
             index,
             term,
             base_offset: offsets.start,
             records,
             max_timestamp,
-            kind: Kind::Data,
+            kind: LogEntryKind::Data,
             position: 0,
             length: 0,
             payload_crc: 0,
         };
-        writer.push(row, payload)?;
+        writer.push(index_entry, payload)?;
         if is_first || term > self.last.term {
             self.terms.push(TermStart {
                 term,
@@ -93,7 +93,7 @@ impl Importer {
                 offset: offsets.start,
             });
         }
-        (self.last, self.next_offset) = (row.id(), offsets.end);
+        (self.last, self.next_offset) = (index_entry.id(), offsets.end);
         Ok(())
     }
 
@@ -102,7 +102,7 @@ impl Importer {
     ///
     /// # Errors
     /// If the last segment cannot be written.
-    pub fn finish(mut self, next_offset: i64) -> Result<Option<Incoming>, RewriteError> {
+    pub fn finish(mut self, next_offset: i64) -> Result<Option<IncomingFiles>, RewriteError> {
         self.next_offset = self.next_offset.max(next_offset);
         self.seal()?;
         Ok((self.last.index > 0).then_some(self.sealed))

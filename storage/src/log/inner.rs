@@ -5,7 +5,7 @@ use crate::append_rate::AppendRate;
 use crate::engine::Engine;
 use crate::error::{Damage, WriteError};
 use crate::locks::{Mutex, MutexGuard};
-use crate::log::state::{Captured, State};
+use crate::log::state::{CapturedState, LogState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub trait StateSource: Send + Sync {
     /// A point in the log and the state after it. Called from the checkpoint's thread, without any lock
     /// of storage's.
-    fn capture(&self) -> Option<Captured>;
+    fn capture(&self) -> Option<CapturedState>;
 }
 
 pub(crate) struct LogInner {
     pub key: LogKey,
     pub engine: Arc<Engine>,
-    pub state: Mutex<State>,
+    pub state: Mutex<LogState>,
     pub append_rate: AppendRate,
     /// Held while an extent of this log is written.
     pub extent_write: Mutex<()>,
@@ -34,7 +34,7 @@ pub(crate) struct LogInner {
 pub(crate) type Logs = BTreeMap<LogKey, Arc<LogInner>>;
 
 impl LogInner {
-    pub fn new(engine: Arc<Engine>, state: State) -> Arc<Self> {
+    pub fn new(engine: Arc<Engine>, state: LogState) -> Arc<Self> {
         Arc::new(Self {
             key: state.key,
             engine,
@@ -56,7 +56,7 @@ impl LogInner {
     }
 
     /// Moves operations from the front of the backlog into the commit queue.
-    pub fn release(self: &Arc<Self>, state: &mut State, count: usize) {
+    pub fn release(self: &Arc<Self>, state: &mut LogState, count: usize) {
         let queue = &self.engine.queue;
         let last_op = state.backlog.release(count, |staged| {
             queue.push(staged.map(|one| one.with_log(self.clone())))
@@ -65,7 +65,7 @@ impl LogInner {
     }
 
     /// Moves the whole backlog into the commit queue, with its payloads.
-    pub fn release_backlog(self: &Arc<Self>, state: &mut State) {
+    pub fn release_backlog(self: &Arc<Self>, state: &mut LogState) {
         self.release(state, state.backlog.len());
     }
 
@@ -81,7 +81,7 @@ impl LogInner {
     }
 
     /// Locks the state, unless the log or its disk refuses changes.
-    pub fn to_write(&self) -> Result<MutexGuard<'_, State>, WriteError> {
+    pub fn lock_for_write(&self) -> Result<MutexGuard<'_, LogState>, WriteError> {
         self.engine.status.check()?;
         let state = self.state.lock();
         if state.deleted.is_some() {

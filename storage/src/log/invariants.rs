@@ -1,9 +1,9 @@
-//! The invariants of a log's [`State`]. Only builds with debug assertions have this module.
+//! The invariants of a log's [`LogState`]. Only builds with debug assertions have this module.
 //!
 //! No argument of a public method and no damaged file can break them, so a failure is a bug in this crate. That is why
 //! terms need not rise, and why the base is ordered by index only: the owner supplies a snapshot's offsets.
 
-use super::state::{Segment, State, TermStart};
+use super::state::{LogState, Segment, TermStart};
 
 /// Asserts a fact, and names the log if it is false.
 macro_rules! invariant {
@@ -12,7 +12,7 @@ macro_rules! invariant {
     };
 }
 
-impl State {
+impl LogState {
     /// Checks the ends of the log, where appends, commits and evictions change it. Takes logarithmic time.
     pub fn check_invariants(&self) {
         self.check_bounds();
@@ -75,7 +75,7 @@ impl State {
         for segment in segments {
             invariant!(
                 self,
-                segment.file.base_index + segment.rows == segment.last.index + 1
+                segment.file.base_index + segment.entry_count == segment.last.index + 1
                     && segment.file.base_offset <= segment.next_offset,
                 "a segment of the Raft log has one index entry for each entry"
             );
@@ -115,7 +115,7 @@ impl State {
             self,
             first <= tail_first
                 && tail_first + self.tail.len() as u64 == last.index + 1
-                && self.tail.back().is_none_or(|t| t.row.id() == last),
+                && self.tail.back().is_none_or(|t| t.index_entry.id() == last),
             "the tail is a suffix of the Raft log"
         );
         // Deletion discards the tail without copying it.
@@ -126,7 +126,7 @@ impl State {
             let file = &self.segments[at].file;
             invariant!(
                 self,
-                tail_first <= file.base_index + file.written_rows(),
+                tail_first <= file.base_index + file.written_entries(),
                 "an entry leaves the tail only when its segment's files have it"
             );
         }
@@ -162,7 +162,7 @@ fn last_two<T>(items: &[T]) -> &[T] {
 mod tests {
     use super::*;
     use crate::vfs::SimFs;
-    use crate::{Disk, DiskOptions, Entry, EntryId, Kind, LogKey, LogOptions, Pump};
+    use crate::{Disk, DiskOptions, Entry, EntryId, LogEntryKind, LogKey, LogOptions, Pump};
     use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::sync::Arc;
 
@@ -172,7 +172,7 @@ mod tests {
 
     /// Has entries 0 and 1 in the base, and 2 to 5 in the Raft log. Each is in a segment of its own, and the last is only in
     /// the tail. Returns the message of the invariant that `bug` breaks.
-    fn failure_after(bug: fn(&mut State)) -> String {
+    fn failure_after(bug: fn(&mut LogState)) -> String {
         let options = DiskOptions {
             wal_file_bytes: 64 << 10,
             reserve_bytes: 0,
@@ -190,7 +190,7 @@ mod tests {
             log.roll();
             let entry = Entry {
                 id: id(1, index),
-                kind: Kind::Data,
+                kind: LogEntryKind::Data,
                 base_offset: index as i64,
                 records: 1,
                 max_timestamp: 1,
@@ -204,7 +204,7 @@ mod tests {
         let mut state = log.0.state.lock();
         assert_eq!((state.base.len(), state.segments.len()), (2, 4));
         // The disk keeps a valid state, for its shutdown.
-        let valid = State::new(key, LogOptions::default());
+        let valid = LogState::new(key, LogOptions::default());
         let mut state = std::mem::replace(&mut *state, valid);
         bug(&mut state);
         let failure = catch_unwind(AssertUnwindSafe(|| state.check_all_invariants()));
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn each_invariant_detects_a_bug() {
-        type Bug = fn(&mut State);
+        type Bug = fn(&mut LogState);
         let bugs: [(Bug, &str); 15] = [
             (|s| s.durable = Some(id(1, 6)), "the durable entry"),
             (|s| s.durable = Some(id(2, 4)), "the durable entry"),
@@ -221,7 +221,7 @@ mod tests {
             (|s| s.start_offset = 0, "starts in its first segment"),
             (|s| s.end_offset += 1, "the log ends"),
             (|s| _ = s.control.insert(6, "".into()), "control payloads"),
-            (|s| s.segments[1].rows += 1, "one index entry"),
+            (|s| s.segments[1].entry_count += 1, "one index entry"),
             (|s| s.segments[1].last.term = 2, "the terms agree"),
             (|s| s.segments[1].sealed = false, "only the last segment"),
             (|s| s.segments[1].next_offset += 1, "no gap"),

@@ -6,11 +6,11 @@
 //! ids distinguish its files from those of a later log with the same key (see `trash`).
 
 use crate::engine::Engine;
-use crate::error::{FilesError, RewriteError, WriteError};
+use crate::error::{FileTransferError, RewriteError, WriteError};
 use crate::log::Log;
 use crate::segment::SegmentFile;
 use crate::types::BLOCK_BYTES;
-use crate::vfs::{Open, VfsFile, is_shortage};
+use crate::vfs::{OpenFlags, VfsFile, is_shortage};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -29,12 +29,14 @@ pub(crate) enum NewFilesError {
     },
 }
 
-impl From<NewFilesError> for FilesError {
+impl From<NewFilesError> for FileTransferError {
     fn from(error: NewFilesError) -> Self {
         match error {
-            NewFilesError::NoSpace => FilesError::NoSpace,
+            NewFilesError::NoSpace => FileTransferError::NoSpace,
             NewFilesError::Deleted => WriteError::Deleted.into(),
-            NewFilesError::Io { what, path, source } => FilesError::Io { what, path, source },
+            NewFilesError::Io { what, path, source } => {
+                FileTransferError::Io { what, path, source }
+            }
         }
     }
 }
@@ -51,54 +53,54 @@ impl From<NewFilesError> for RewriteError {
 
 #[derive(Debug)]
 pub(crate) struct NewFiles {
-    log_of: Log,
+    owning_log: Log,
     pub segment: Arc<SegmentFile>,
     pub log: Arc<dyn VfsFile>,
-    pub ledger: Arc<dyn VfsFile>,
+    pub index_file: Arc<dyn VfsFile>,
 }
 
 impl NewFiles {
     /// Creates both files with a new segment id, and their directory if needed.
-    pub fn create(of: &Log, base_offset: i64, base_index: u64) -> Result<Self, NewFilesError> {
-        let engine = &of.0.engine;
-        let _making = engine.making.lock();
+    pub fn create(owner: &Log, base_offset: i64, base_index: u64) -> Result<Self, NewFilesError> {
+        let engine = &owner.0.engine;
+        let _file_creation = engine.file_creation.lock();
         let segment = {
-            let state = of.0.state.lock();
+            let state = owner.0.state.lock();
             if state.deleted.is_some() {
                 return Err(NewFilesError::Deleted);
             }
-            engine.new_segment(of.key(), base_offset, base_index)
+            engine.new_segment(owner.key(), base_offset, base_index)
         };
-        let dir = engine.log_dir(of.key());
+        let dir = engine.log_dir(owner.key());
         let made = engine.fs.create_dir_all(&dir);
-        made.map_err(|e| failed(of, "create", &dir, e))?;
-        let how = Open {
+        made.map_err(|e| failed(owner, "create", &dir, e))?;
+        let flags = OpenFlags {
             read: true,
             write: true,
             create: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
         let open = |path: &Path| {
-            let opened = engine.fs.open(path, how);
-            opened.map_err(|e| failed(of, "create", path, e))
+            let opened = engine.fs.open(path, flags);
+            opened.map_err(|e| failed(owner, "create", path, e))
         };
         let log = open(&segment.log_path)?;
-        let ledger = open(&segment.ledger_path).inspect_err(|_| discard(&segment))?;
+        let index_file = open(&segment.index_path).inspect_err(|_| discard(&segment))?;
         Ok(Self {
-            log_of: of.clone(),
+            owning_log: owner.clone(),
             segment,
             log,
-            ledger,
+            index_file,
         })
     }
 
     /// Makes the files and their names durable.
     pub fn sync(&self) -> Result<(), NewFilesError> {
-        let engine: &Engine = &self.log_of.0.engine;
-        let dir = engine.log_dir(self.log_of.key());
+        let engine: &Engine = &self.owning_log.0.engine;
+        let dir = engine.log_dir(self.owning_log.key());
         let logs = engine.root.join("logs");
         let synced = (self.log.sync_data())
-            .and_then(|()| self.ledger.sync_data())
+            .and_then(|()| self.index_file.sync_data())
             .map_err(|e| (self.segment.log_path.clone(), e))
             .and_then(|()| engine.fs.sync_dir(&dir).map_err(|e| (dir, e)))
             // The log's folder may itself be new.
@@ -108,14 +110,14 @@ impl NewFiles {
 
     /// Starts the writeback of payloads that were just written. Writing them all at the end would
     /// delay concurrent syncs.
-    pub fn begin_sync(&self, written: Range<u64>) -> Result<(), NewFilesError> {
+    pub fn start_writeback(&self, written: Range<u64>) -> Result<(), NewFilesError> {
         let block = BLOCK_BYTES as u64;
         // The last block still grows, and would be written twice.
         let whole = written.start / block * block..written.end / block * block;
-        let scheduler = &self.log_of.0.engine.scheduler;
+        let scheduler = &self.owning_log.0.engine.scheduler;
         scheduler.admit_writeback(whole.end - whole.start);
-        let begun = self.log.begin_sync(whole);
-        begun.map_err(|source| self.sync_failed(&self.segment.log_path, source))
+        let started = self.log.start_writeback(whole);
+        started.map_err(|source| self.sync_failed(&self.segment.log_path, source))
     }
 
     pub fn sync_log(&self) -> Result<(), NewFilesError> {
@@ -124,12 +126,12 @@ impl NewFiles {
     }
 
     fn sync_failed(&self, path: &Path, source: io::Error) -> NewFilesError {
-        if !is_shortage(&source) && !is_gone(&self.log_of, &source) {
+        if !is_shortage(&source) && !is_log_deleted(&self.owning_log, &source) {
             // A failed sync is never retried, and no later write can be trusted.
             let why = format!("syncing {}: {source}", path.display());
-            self.log_of.0.engine.poison(why);
+            self.owning_log.0.engine.poison(why);
         }
-        failed(&self.log_of, "sync", path, source)
+        failed(&self.owning_log, "sync", path, source)
     }
 
     pub fn discard(&self) {
@@ -138,13 +140,13 @@ impl NewFiles {
 
     /// The error for a failed write to either file.
     pub fn failed(&self, source: io::Error) -> NewFilesError {
-        failed(&self.log_of, "write", &self.segment.log_path, source)
+        failed(&self.owning_log, "write", &self.segment.log_path, source)
     }
 }
 
 /// Removes the files of a segment that no log uses.
 pub(crate) fn discard(segment: &SegmentFile) {
-    segment.drop_files_later();
+    segment.mark_dropped();
     if let Err(error) = segment.remove() {
         tracing::warn!(
             path = %segment.log_path.display(), %error,
@@ -153,14 +155,14 @@ pub(crate) fn discard(segment: &SegmentFile) {
     }
 }
 
-fn is_gone(of: &Log, source: &io::Error) -> bool {
-    source.kind() == io::ErrorKind::NotFound && of.0.state.lock().deleted.is_some()
+fn is_log_deleted(owner: &Log, source: &io::Error) -> bool {
+    source.kind() == io::ErrorKind::NotFound && owner.0.state.lock().deleted.is_some()
 }
 
-fn failed(of: &Log, what: &'static str, path: &Path, source: io::Error) -> NewFilesError {
+fn failed(owner: &Log, what: &'static str, path: &Path, source: io::Error) -> NewFilesError {
     if is_shortage(&source) {
         NewFilesError::NoSpace
-    } else if is_gone(of, &source) {
+    } else if is_log_deleted(owner, &source) {
         NewFilesError::Deleted
     } else {
         let path = path.to_owned();

@@ -11,13 +11,13 @@ mod by_index;
 use crate::error::ReadError;
 use crate::log::Log;
 use crate::log::inner::LogInner;
-use crate::log::state::{Segment, State, TailEntry};
+use crate::log::state::{LogState, Segment, TailEntry};
 use crate::scheduler::IoPermit;
-use crate::segment::ledger::Row;
-use crate::segment::{Ledger, SegmentFile, load};
+use crate::segment::index_format::IndexEntry;
+use crate::segment::{SegmentFile, SegmentIndex, load};
 use crate::vfs::Mapped;
 use crate::wal::group::to_entry;
-use crate::{Entry, Kind};
+use crate::{Entry, LogEntryKind};
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,11 +40,11 @@ pub struct ReadPlan {
     /// False if some of it is not in memory, or not checked yet: call [`ReadPlan::warm`] first, where
     /// blocking is allowed.
     pub resident: bool,
-    cold: Vec<Piece>,
+    cold: Vec<MappedRange>,
 }
 
 #[derive(Debug, Clone)]
-struct Piece {
+struct MappedRange {
     log: Log,
     file: Arc<SegmentFile>,
     map: Mapped,
@@ -54,17 +54,17 @@ struct Piece {
     verifies: bool,
 }
 
-impl Piece {
+impl MappedRange {
     fn check(&self) -> Result<(), ReadError> {
         // The caller has made sure that the range is in memory.
         let mut loaded = self.bytes.end;
         if !self.verifies {
             return self.file.check_loaded(&self.ordinals, loaded);
         }
-        let ledger = self.file.ledger(self.ordinals.end)?;
+        let segment_index = self.file.index(self.ordinals.end)?;
         self.ordinals.clone().try_for_each(|ordinal| {
             self.file
-                .check_payload(&ledger.row(ordinal)?, &self.map, &mut loaded)
+                .check_payload(&segment_index.entry(ordinal)?, &self.map, &mut loaded)
         })
     }
 }
@@ -85,15 +85,18 @@ impl ReadPlan {
     /// # Errors
     /// If a payload cannot be read, or does not match its checksum: the slices must not be used.
     pub fn warm(&self) -> Result<(), ReadError> {
-        let scheduler = self.cold.first().map(|piece| &piece.log.0.engine.scheduler);
+        let scheduler = self
+            .cold
+            .first()
+            .map(|mapped| &mapped.log.0.engine.scheduler);
         let _permit = scheduler.and_then(|scheduler| scheduler.admit_read(self.bytes as u64));
-        for piece in &self.cold {
-            piece.map.prefetch(piece.bytes.clone());
+        for mapped in &self.cold {
+            mapped.map.prefetch(mapped.bytes.clone());
         }
-        for piece in &self.cold {
-            let loaded = load(&piece.file.log_path, &piece.map, piece.bytes.clone());
-            let checked = loaded.and_then(|()| piece.check());
-            piece.log.0.noted(checked)?;
+        for mapped in &self.cold {
+            let loaded = load(&mapped.file.log_path, &mapped.map, mapped.bytes.clone());
+            let checked = loaded.and_then(|()| mapped.check());
+            mapped.log.0.fence_on_damage(checked)?;
         }
         Ok(())
     }
@@ -108,51 +111,51 @@ impl ReadPlan {
 
 /// How much a read may return.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limit {
+pub(crate) struct ReadLimit {
     offset: i64,
     bytes: usize,
     at_least_one: bool,
     verifies: bool,
 }
 
-impl Limit {
-    fn takes(&self, row: &Row, so_far: usize) -> bool {
-        let length = row.length as usize;
-        row.base_offset < self.offset
+impl ReadLimit {
+    fn admits(&self, index_entry: &IndexEntry, so_far: usize) -> bool {
+        let length = index_entry.length as usize;
+        index_entry.base_offset < self.offset
             && (so_far.saturating_add(length) <= self.bytes || (self.at_least_one && so_far == 0))
     }
 }
 
 /// Where an entry is.
-enum Place {
+enum EntryLocation {
     Tail,
     Segment(Segment),
-    Nowhere,
+    Absent,
 }
 
-fn place_of(state: &State, index: u64) -> Place {
+fn locate(state: &LogState, index: u64) -> EntryLocation {
     if state.last.is_none_or(|last| index > last.index) || index < state.first_index() {
-        Place::Nowhere
+        EntryLocation::Absent
     } else if state.tail_first().is_some_and(|first| index >= first) {
-        Place::Tail
+        EntryLocation::Tail
     } else {
-        state.segment_of(index).map_or(Place::Nowhere, |at| {
-            Place::Segment(state.segments[at].clone())
+        state.segment_of(index).map_or(EntryLocation::Absent, |at| {
+            EntryLocation::Segment(state.segments[at].clone())
         })
     }
 }
 
 /// Whether no entry before the tail ends after `offset`.
-fn is_in_tail(state: &State, offset: i64) -> bool {
+fn is_in_tail(state: &LogState, offset: i64) -> bool {
     offset >= state.start_offset
         && state
             .tail
             .front()
-            .is_some_and(|t| t.row.base_offset <= offset)
+            .is_some_and(|t| t.index_entry.base_offset <= offset)
 }
 
 /// The first segment that ends after `offset`, unless the tail serves that offset.
-fn segment_to_read(state: &State, offset: i64) -> Option<Segment> {
+fn segment_to_read(state: &LogState, offset: i64) -> Option<Segment> {
     if is_in_tail(state, offset) {
         return None;
     }
@@ -164,7 +167,7 @@ fn segment_to_read(state: &State, offset: i64) -> Option<Segment> {
 }
 
 /// Entries of the tail from an index on.
-fn tail_from(state: &State, index: u64) -> impl Iterator<Item = &TailEntry> {
+fn tail_from(state: &LogState, index: u64) -> impl Iterator<Item = &TailEntry> {
     let first = state.tail_first().unwrap_or(index);
     let skip = index.saturating_sub(first) as usize;
     state.tail.iter().skip(skip)
@@ -173,41 +176,43 @@ fn tail_from(state: &State, index: u64) -> impl Iterator<Item = &TailEntry> {
 impl Segment {
     /// The number of entries that belong to the log and are in the files. Called after the state
     /// was read, it covers every entry that was not in the tail then.
-    fn readable_rows(&self) -> u64 {
-        self.rows.min(self.file.written_rows())
+    fn readable_count(&self) -> u64 {
+        self.entry_count.min(self.file.written_entries())
     }
 
     /// The bytes from the entry that contains `offset` to the segment's end.
     fn bytes_from(&self, offset: i64) -> Result<u64, ReadError> {
-        let (rows, ledger) = self.readable()?;
-        match ledger.partition_point(0, |r| r.end_offset() <= offset)? {
-            at if at < rows => Ok(self.bytes.saturating_sub(ledger.row(at)?.position)),
+        let (entry_count, segment_index) = self.readable_index()?;
+        match segment_index.partition_point(0, |r| r.end_offset() <= offset)? {
+            at if at < entry_count => {
+                Ok(self.bytes.saturating_sub(segment_index.entry(at)?.position))
+            }
             _ => Ok(0),
         }
     }
 
-    pub fn readable(&self) -> Result<(u64, Ledger), ReadError> {
-        let rows = self.readable_rows();
-        Ok((rows, self.file.ledger(rows)?))
+    pub fn readable_index(&self) -> Result<(u64, SegmentIndex), ReadError> {
+        let entry_count = self.readable_count();
+        Ok((entry_count, self.file.index(entry_count)?))
     }
 }
 
 impl LogInner {
     /// Passes a result on, and fences the log if it reports corruption.
-    pub fn noted<T>(&self, result: Result<T, ReadError>) -> Result<T, ReadError> {
+    pub fn fence_on_damage<T>(&self, result: Result<T, ReadError>) -> Result<T, ReadError> {
         if let Err(ReadError::Damaged(damage)) = &result {
             self.fence(damage);
         }
         result
     }
 
-    pub fn known<T>(&self, result: Result<T, ReadError>) -> Option<T> {
-        self.noted(result).ok()
+    pub fn ok_or_fence<T>(&self, result: Result<T, ReadError>) -> Option<T> {
+        self.fence_on_damage(result).ok()
     }
 
     /// Reads, and tries again if a segment was replaced between reading the state and its file.
     /// Damage fences the log.
-    fn read_steadily<T>(
+    fn read_with_retries<T>(
         &self,
         mut read: impl FnMut() -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
@@ -218,10 +223,10 @@ impl LogInner {
             }
             outcome = read();
         }
-        self.noted(outcome)
+        self.fence_on_damage(outcome)
     }
 
-    fn refuse_fenced(&self) -> Result<(), ReadError> {
+    fn check_not_fenced(&self) -> Result<(), ReadError> {
         match &self.state.lock().fenced {
             Some(damage) => Err(damage.clone().into()),
             None => Ok(()),
@@ -232,13 +237,15 @@ impl LogInner {
     fn search(
         &self,
         segment_before: impl Fn(&Segment) -> bool,
-        before: impl Fn(&Row) -> bool,
-    ) -> Result<Option<Row>, ReadError> {
+        before: impl Fn(&IndexEntry) -> bool,
+    ) -> Result<Option<IndexEntry>, ReadError> {
         let segment = {
             let state = self.state.lock();
-            if state.tail.front().is_some_and(|t| before(&t.row)) || state.segments.is_empty() {
-                let at = state.tail.partition_point(|t| before(&t.row));
-                return Ok(state.tail.get(at).map(|t| t.row));
+            if state.tail.front().is_some_and(|t| before(&t.index_entry))
+                || state.segments.is_empty()
+            {
+                let at = state.tail.partition_point(|t| before(&t.index_entry));
+                return Ok(state.tail.get(at).map(|t| t.index_entry));
             }
             let at = state.segments.partition_point(&segment_before);
             match state.segments.get(at) {
@@ -247,23 +254,23 @@ impl LogInner {
             }
         };
         let from = self.first_present(&segment);
-        if segment.readable_rows() == 0 {
+        if segment.readable_count() == 0 {
             // Nothing of it is in a file yet, so the entry is in the tail.
-            return self.row_at_or_after(segment.file.base_index + from);
+            return self.entry_at_index(segment.file.base_index + from);
         }
-        let (rows, ledger) = segment.readable()?;
-        let at = ledger.partition_point(from.min(rows), &before)?;
-        if at < rows {
-            return ledger.row(at).map(Some);
+        let (entry_count, segment_index) = segment.readable_index()?;
+        let at = segment_index.partition_point(from.min(entry_count), &before)?;
+        if at < entry_count {
+            return segment_index.entry(at).map(Some);
         }
         // `before` is true for all entries in the files, so the next entry is the result. It is in
         // the tail, or in the files if it was copied since. A purge may have gone past the entries
         // in the files, hence `max`.
-        self.row_at_or_after(segment.file.base_index + rows.max(from))
+        self.entry_at_index(segment.file.base_index + entry_count.max(from))
     }
 
-    fn row_at_or_after(&self, index: u64) -> Result<Option<Row>, ReadError> {
-        self.state.lock().row(index)
+    fn entry_at_index(&self, index: u64) -> Result<Option<IndexEntry>, ReadError> {
+        self.state.lock().index_entry(index)
     }
 
     fn first_present(&self, segment: &Segment) -> u64 {
@@ -271,25 +278,27 @@ impl LogInner {
         first.saturating_sub(segment.file.base_index)
     }
 
-    pub fn find_offset(&self, offset: i64) -> Result<Option<Row>, ReadError> {
+    pub fn find_offset(&self, offset: i64) -> Result<Option<IndexEntry>, ReadError> {
         let state = self.state.lock();
         if is_in_tail(&state, offset) {
-            let at = state.tail.partition_point(|t| t.row.end_offset() <= offset);
-            return Ok(state.tail.get(at).map(|t| t.row));
+            let at = state
+                .tail
+                .partition_point(|t| t.index_entry.end_offset() <= offset);
+            return Ok(state.tail.get(at).map(|t| t.index_entry));
         }
         drop(state);
         self.search(|s| s.next_offset <= offset, |r| r.end_offset() <= offset)
     }
 
     /// Adds what the tail has from `index` on.
-    fn gather_tail(state: &State, index: u64, limit: &Limit, plan: &mut ReadPlan) {
+    fn gather_tail(state: &LogState, index: u64, limit: &ReadLimit, plan: &mut ReadPlan) {
         for entry in tail_from(state, index) {
-            if !limit.takes(&entry.row, plan.bytes) {
+            if !limit.admits(&entry.index_entry, plan.bytes) {
                 return;
             }
             plan.push(entry.head.clone());
             plan.push(entry.body.clone());
-            plan.next_offset = entry.row.end_offset();
+            plan.next_offset = entry.index_entry.end_offset();
         }
     }
 
@@ -299,34 +308,35 @@ impl LogInner {
         self: &Arc<Self>,
         segment: &Segment,
         from: u64,
-        limit: &Limit,
+        limit: &ReadLimit,
         plan: &mut ReadPlan,
     ) -> Result<Option<u64>, ReadError> {
-        let (rows, ledger) = segment.readable()?;
-        let first = ledger.row(from)?;
-        if !limit.takes(&first, plan.bytes) {
+        let (entry_count, segment_index) = segment.readable_index()?;
+        let first = segment_index.entry(from)?;
+        if !limit.admits(&first, plan.bytes) {
             return Ok(None);
         }
-        let room = limit.bytes.saturating_sub(plan.bytes) as u64;
+        let remaining = limit.bytes.saturating_sub(plan.bytes) as u64;
         let mut end_position = first
             .position
-            .saturating_add(room.max(u64::from(first.length)));
+            .saturating_add(remaining.max(u64::from(first.length)));
         if limit.at_least_one && plan.bytes == 0 && first.length == 0 {
             // A control entry has no bytes: the next entry that has some is the one that is always
             // returned.
-            let lead = ledger.partition_point(from, |r| r.end_position() == first.position)?;
-            if lead < rows {
-                end_position = end_position.max(ledger.row(lead)?.end_position());
+            let lead =
+                segment_index.partition_point(from, |r| r.end_position() == first.position)?;
+            if lead < entry_count {
+                end_position = end_position.max(segment_index.entry(lead)?.end_position());
             }
         }
-        let to = ledger.partition_point(from + 1, |r| {
+        let to = segment_index.partition_point(from + 1, |r| {
             r.base_offset < limit.offset && r.end_position() <= end_position
         })?;
-        let last = ledger.row(to - 1)?;
+        let last = segment_index.entry(to - 1)?;
         let range = first.position as usize..last.end_position() as usize;
         if !range.is_empty() {
             let map = segment.file.log(last.end_position())?;
-            let piece = Piece {
+            let mapped = MappedRange {
                 log: Log(self.clone()),
                 file: segment.file.clone(),
                 map,
@@ -334,29 +344,29 @@ impl LogInner {
                 ordinals: from..to,
                 verifies: limit.verifies,
             };
-            self.add_piece(piece, plan)?;
+            self.add_range(mapped, plan)?;
         }
         plan.next_offset = last.end_offset();
-        Ok((to == rows).then_some(to))
+        Ok((to == entry_count).then_some(to))
     }
 
     /// Checks a cached range at once, and leaves any other to [`ReadPlan::warm`]. While maps are
     /// scarce, the range is loaded and copied instead, which may block.
-    fn add_piece(&self, piece: Piece, plan: &mut ReadPlan) -> Result<(), ReadError> {
-        let range = piece.bytes.clone();
+    fn add_range(&self, mapped: MappedRange, plan: &mut ReadPlan) -> Result<(), ReadError> {
+        let range = mapped.bytes.clone();
         if self.engine.open_files.may_lend_maps() {
-            plan.push(piece.map.slice(range.clone()));
-            if !piece.map.resident(range) {
+            plan.push(mapped.map.slice(range.clone()));
+            if !mapped.map.resident(range) {
                 plan.resident = false;
-                plan.cold.push(piece);
+                plan.cold.push(mapped);
                 return Ok(());
             }
         } else {
-            load(&piece.file.log_path, &piece.map, range.clone())?;
-            plan.push(Bytes::copy_from_slice(&piece.map[range]));
+            load(&mapped.file.log_path, &mapped.map, range.clone())?;
+            plan.push(Bytes::copy_from_slice(&mapped.map[range]));
         }
-        if piece.verifies || piece.file.is_unchecked(&piece.ordinals) {
-            piece.check()?;
+        if mapped.verifies || mapped.file.is_unchecked(&mapped.ordinals) {
+            mapped.check()?;
         }
         Ok(())
     }
@@ -364,35 +374,40 @@ impl LogInner {
     fn gather(
         self: &Arc<Self>,
         from: u64,
-        limit: &Limit,
+        limit: &ReadLimit,
         plan: &mut ReadPlan,
     ) -> Result<(), ReadError> {
         let mut next = Some(from);
         while let Some(index) = next {
             let segment = {
                 let state = self.state.lock();
-                match place_of(&state, index) {
-                    Place::Nowhere => return Ok(()),
-                    Place::Tail => {
+                match locate(&state, index) {
+                    EntryLocation::Absent => return Ok(()),
+                    EntryLocation::Tail => {
                         Self::gather_tail(&state, index, limit, plan);
                         return Ok(());
                     }
-                    Place::Segment(segment) => segment,
+                    EntryLocation::Segment(segment) => segment,
                 }
             };
             let base_index = segment.file.base_index;
             let stopped = self.gather_segment(&segment, index - base_index, limit, plan)?;
-            next = stopped.map(|row| base_index + row);
+            next = stopped.map(|ordinal| base_index + ordinal);
         }
         Ok(())
     }
 
     /// Waits for the disk's I/O window, unless the entry's payload and the bytes `ahead` of it are
     /// cached.
-    fn admit_if_cold(&self, map: &Mapped, row: &Row, ahead: usize) -> Option<IoPermit<'_>> {
+    fn admit_if_cold(
+        &self,
+        map: &Mapped,
+        index_entry: &IndexEntry,
+        ahead: usize,
+    ) -> Option<IoPermit<'_>> {
         let scheduler = &self.engine.scheduler;
-        let end = row.end_position() as usize + ahead.min(PROBE_BYTES_MAX);
-        let range = row.position as usize..end.min(map.len());
+        let end = index_entry.end_position() as usize + ahead.min(PROBE_BYTES_MAX);
+        let range = index_entry.position as usize..end.min(map.len());
         if !scheduler.protects() || map.resident(range.clone()) {
             return None;
         }
@@ -404,35 +419,38 @@ impl LogInner {
         &self,
         segment: &Segment,
         range: Range<u64>,
-        budget: &mut Budget,
+        budget: &mut ByteBudget,
         entries: &mut Vec<Entry>,
     ) -> Result<(), ReadError> {
         let base = segment.file.base_index;
-        let (rows, ledger) = segment.readable()?;
-        ledger.load(range.start - base)?;
+        let (entry_count, segment_index) = segment.readable_index()?;
+        segment_index.load(range.start - base)?;
         let mut loaded: usize = 0;
         let mut permit: Option<IoPermit<'_>> = None;
-        for ordinal in range.start - base..rows.min(range.end - base) {
-            let row = ledger.row(ordinal)?;
-            if !budget.takes(row.length as usize) {
+        for ordinal in range.start - base..entry_count.min(range.end - base) {
+            let index_entry = segment_index.entry(ordinal)?;
+            if !budget.admits(index_entry.length as usize) {
                 return Ok(());
             }
-            let entry = match row.kind {
-                Kind::Data => {
-                    let log = segment.file.log(row.end_position())?;
-                    if permit.is_none() && row.end_position() > loaded as u64 {
-                        permit = self.admit_if_cold(&log, &row, budget.left);
+            let entry = match index_entry.kind {
+                LogEntryKind::Data => {
+                    let log = segment.file.log(index_entry.end_position())?;
+                    if permit.is_none() && index_entry.end_position() > loaded as u64 {
+                        permit = self.admit_if_cold(&log, &index_entry, budget.left);
                     }
-                    segment.file.check_payload(&row, &log, &mut loaded)?;
-                    let range = row.position as usize..row.end_position() as usize;
+                    segment
+                        .file
+                        .check_payload(&index_entry, &log, &mut loaded)?;
+                    let range = index_entry.position as usize..index_entry.end_position() as usize;
                     let body = match self.engine.open_files.may_lend_maps() {
                         true => log.slice(range),
                         false => Bytes::copy_from_slice(&log[range]),
                     };
-                    to_entry(&row, Bytes::new(), body)
+                    to_entry(&index_entry, Bytes::new(), body)
                 }
-                Kind::Control(_) => match self.state.lock().control.get(&row.index) {
-                    Some(body) => to_entry(&row, Bytes::new(), body.clone()),
+                LogEntryKind::Control(_) => match self.state.lock().control.get(&index_entry.index)
+                {
+                    Some(body) => to_entry(&index_entry, Bytes::new(), body.clone()),
                     // Purged or truncated since.
                     None => return Ok(()),
                 },
@@ -446,23 +464,23 @@ impl LogInner {
         &self,
         from: u64,
         to: u64,
-        budget: &mut Budget,
+        budget: &mut ByteBudget,
     ) -> Result<Vec<Entry>, ReadError> {
         let mut entries: Vec<Entry> = Vec::new();
         loop {
             let next = from + entries.len() as u64;
-            if next >= to || budget.spent {
+            if next >= to || budget.is_exhausted {
                 return Ok(entries);
             }
             let segment = {
                 let state = self.state.lock();
-                match place_of(&state, next) {
-                    Place::Nowhere => return Ok(entries),
-                    Place::Tail => {
+                match locate(&state, next) {
+                    EntryLocation::Absent => return Ok(entries),
+                    EntryLocation::Tail => {
                         tail_entries(&state, next, to, budget, &mut entries);
                         return Ok(entries);
                     }
-                    Place::Segment(segment) => segment,
+                    EntryLocation::Segment(segment) => segment,
                 }
             };
             let before = entries.len();
@@ -474,16 +492,22 @@ impl LogInner {
     }
 }
 
-fn tail_entries(state: &State, from: u64, to: u64, budget: &mut Budget, entries: &mut Vec<Entry>) {
-    for tail in tail_from(state, from).take_while(|t| t.row.index < to) {
-        let entry = match tail.row.kind {
-            Kind::Data => to_entry(&tail.row, tail.head.clone(), tail.body.clone()),
-            Kind::Control(_) => {
-                let body = state.control.get(&tail.row.index).cloned();
-                to_entry(&tail.row, Bytes::new(), body.unwrap_or_default())
+fn tail_entries(
+    state: &LogState,
+    from: u64,
+    to: u64,
+    budget: &mut ByteBudget,
+    entries: &mut Vec<Entry>,
+) {
+    for tail in tail_from(state, from).take_while(|t| t.index_entry.index < to) {
+        let entry = match tail.index_entry.kind {
+            LogEntryKind::Data => to_entry(&tail.index_entry, tail.head.clone(), tail.body.clone()),
+            LogEntryKind::Control(_) => {
+                let body = state.control.get(&tail.index_entry.index).cloned();
+                to_entry(&tail.index_entry, Bytes::new(), body.unwrap_or_default())
             }
         };
-        if !budget.takes(entry.head.len() + entry.body.len()) {
+        if !budget.admits(entry.head.len() + entry.body.len()) {
             return;
         }
         entries.push(entry);
@@ -491,19 +515,19 @@ fn tail_entries(state: &State, from: u64, to: u64, budget: &mut Budget, entries:
 }
 
 /// Bytes that may still be returned; the first entry is always allowed.
-struct Budget {
+struct ByteBudget {
     left: usize,
-    fresh: bool,
-    spent: bool,
+    is_first: bool,
+    is_exhausted: bool,
 }
 
-impl Budget {
-    fn takes(&mut self, bytes: usize) -> bool {
-        if !self.fresh && bytes > self.left {
-            self.spent = true;
+impl ByteBudget {
+    fn admits(&mut self, bytes: usize) -> bool {
+        if !self.is_first && bytes > self.left {
+            self.is_exhausted = true;
             return false;
         }
-        self.fresh = false;
+        self.is_first = false;
         self.left = self.left.saturating_sub(bytes);
         true
     }
@@ -515,16 +539,16 @@ impl Log {
     /// # Errors
     /// If they are purged, damaged or cannot be read.
     pub fn entries(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<Entry>, ReadError> {
-        self.0.refuse_fenced()?;
-        self.0.read_steadily(|| {
+        self.0.check_not_fenced()?;
+        self.0.read_with_retries(|| {
             let first = self.0.state.lock().first_index();
             if from < first && from < to {
                 return Err(ReadError::Purged { index: from, first });
             }
-            let mut budget = Budget {
+            let mut budget = ByteBudget {
                 left: max_bytes,
-                fresh: true,
-                spent: false,
+                is_first: true,
+                is_exhausted: false,
             };
             self.0.read_entries(from, to, &mut budget)
         })
@@ -564,14 +588,14 @@ impl Log {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadPlan, ReadError> {
-        self.0.refuse_fenced()?;
-        let limit = Limit {
+        self.0.check_not_fenced()?;
+        let limit = ReadLimit {
             offset: limit_offset,
             bytes: max_bytes,
             at_least_one,
             verifies: false,
         };
-        self.0.read_steadily(|| self.plan(offset, &limit))
+        self.0.read_with_retries(|| self.plan(offset, &limit))
     }
 
     /// As [`Log::read`] with `at_least_one`, and compares every payload from a file with its checksum.
@@ -585,17 +609,17 @@ impl Log {
         limit_offset: i64,
         max_bytes: usize,
     ) -> Result<ReadPlan, ReadError> {
-        self.0.refuse_fenced()?;
-        let limit = Limit {
+        self.0.check_not_fenced()?;
+        let limit = ReadLimit {
             offset: limit_offset,
             bytes: max_bytes,
             at_least_one: true,
             verifies: true,
         };
-        self.0.read_steadily(|| self.plan(offset, &limit))
+        self.0.read_with_retries(|| self.plan(offset, &limit))
     }
 
-    fn plan(&self, offset: i64, limit: &Limit) -> Result<ReadPlan, ReadError> {
+    fn plan(&self, offset: i64, limit: &ReadLimit) -> Result<ReadPlan, ReadError> {
         self.0.has_readers.store(true, Ordering::Relaxed);
         let bounds = self.bounds();
         if offset < bounds.start_offset || offset > bounds.end_offset {
@@ -616,8 +640,8 @@ impl Log {
                 Some(above) => offset = above,
             }
             if let Ok(found) = self.0.find_above(offset)? {
-                if let Some(row) = found {
-                    self.0.gather(row.index, limit, &mut plan)?;
+                if let Some(index_entry) = found {
+                    self.0.gather(index_entry.index, limit, &mut plan)?;
                 }
                 return Ok(plan);
             }
@@ -625,40 +649,43 @@ impl Log {
     }
 
     /// The entry that contains an offset, or the next one if there is a hole.
-    pub fn row_at_offset(&self, offset: i64) -> Option<Row> {
+    pub fn entry_at_offset(&self, offset: i64) -> Option<IndexEntry> {
         let start = self.0.state.lock().first_offset();
         if offset < start {
             return None;
         }
-        let found = self.0.read_steadily(|| self.0.find(offset));
+        let found = self.0.read_with_retries(|| self.0.find(offset));
         found.ok().flatten()
     }
 
-    /// As [`Log::try_row_at_time`], but also `None` if the index cannot be read.
-    pub fn row_at_time(&self, timestamp: i64, from_offset: i64) -> Option<Row> {
-        self.try_row_at_time(timestamp, from_offset).ok().flatten()
+    /// As [`Log::try_entry_at_time`], but also `None` if the index cannot be read.
+    pub fn entry_at_time(&self, timestamp: i64, from_offset: i64) -> Option<IndexEntry> {
+        self.try_entry_at_time(timestamp, from_offset)
+            .ok()
+            .flatten()
     }
 
     /// The first entry that ends after `from_offset` and has a record of `timestamp` or later.
     ///
     /// # Errors
     /// If a segment's index is damaged or cannot be read.
-    pub fn try_row_at_time(
+    pub fn try_entry_at_time(
         &self,
         timestamp: i64,
         from_offset: i64,
-    ) -> Result<Option<Row>, ReadError> {
-        let may = |s: &Segment| s.max_timestamp >= timestamp;
-        self.0.read_steadily(|| {
-            self.0.scan(from_offset, i64::MAX, may, |row, _| {
-                row.max_timestamp >= timestamp
-            })
+    ) -> Result<Option<IndexEntry>, ReadError> {
+        let may_match = |s: &Segment| s.max_timestamp >= timestamp;
+        self.0.read_with_retries(|| {
+            self.0
+                .scan(from_offset, i64::MAX, may_match, |index_entry, _| {
+                    index_entry.max_timestamp >= timestamp
+                })
         })
     }
 
-    /// As [`Log::try_row_max_time`], but also `None` if the index cannot be read.
-    pub fn row_max_time(&self, from_offset: i64, limit_offset: i64) -> Option<Row> {
-        self.try_row_max_time(from_offset, limit_offset)
+    /// As [`Log::try_entry_with_max_time`], but also `None` if the index cannot be read.
+    pub fn entry_with_max_time(&self, from_offset: i64, limit_offset: i64) -> Option<IndexEntry> {
+        self.try_entry_with_max_time(from_offset, limit_offset)
             .ok()
             .flatten()
     }
@@ -667,16 +694,16 @@ impl Log {
     ///
     /// # Errors
     /// If a segment's index is damaged or cannot be read.
-    pub fn try_row_max_time(
+    pub fn try_entry_with_max_time(
         &self,
         from_offset: i64,
         limit_offset: i64,
-    ) -> Result<Option<Row>, ReadError> {
-        self.0.read_steadily(|| {
-            let mut best: Option<Row> = None;
-            let newest = |row: &Row, _| {
-                if best.is_none_or(|b| row.max_timestamp > b.max_timestamp) {
-                    best = Some(*row);
+    ) -> Result<Option<IndexEntry>, ReadError> {
+        self.0.read_with_retries(|| {
+            let mut best: Option<IndexEntry> = None;
+            let newest = |index_entry: &IndexEntry, _| {
+                if best.is_none_or(|b| index_entry.max_timestamp > b.max_timestamp) {
+                    best = Some(*index_entry);
                 }
                 false
             };
@@ -690,20 +717,20 @@ impl Log {
     ///
     /// # Errors
     /// If a segment's index is damaged or cannot be read.
-    pub fn rows(
+    pub fn index_entries(
         &self,
         from_offset: i64,
         limit_offset: i64,
-        most: usize,
-    ) -> Result<Vec<Row>, ReadError> {
-        self.0.read_steadily(|| {
+        limit: usize,
+    ) -> Result<Vec<IndexEntry>, ReadError> {
+        self.0.read_with_retries(|| {
             let mut found = Vec::new();
-            let collect = |row: &Row, _| {
-                found.push(*row);
-                found.len() >= most
+            let collect = |index_entry: &IndexEntry, _| {
+                found.push(*index_entry);
+                found.len() >= limit
             };
             self.0.scan(from_offset, limit_offset, |_| true, collect)?;
-            found.truncate(most);
+            found.truncate(limit);
             Ok(found)
         })
     }
@@ -713,20 +740,20 @@ impl Log {
     ///
     /// # Errors
     /// If a segment's index is damaged or cannot be read.
-    pub fn rows_of_length(
+    pub fn index_entries_of_length(
         &self,
         length: usize,
         from_offset: i64,
         limit_offset: i64,
-        most: usize,
-    ) -> Result<Vec<Row>, ReadError> {
-        self.0.read_steadily(|| {
+        limit: usize,
+    ) -> Result<Vec<IndexEntry>, ReadError> {
+        self.0.read_with_retries(|| {
             let mut found = Vec::new();
-            let fits = |row: &Row, _| {
-                if row.length as usize == length {
-                    found.push(*row);
+            let fits = |index_entry: &IndexEntry, _| {
+                if index_entry.length as usize == length {
+                    found.push(*index_entry);
                 }
-                found.len() >= most
+                found.len() >= limit
             };
             self.0.scan(from_offset, limit_offset, |_| true, fits)?;
             Ok(found)
@@ -741,62 +768,64 @@ impl LogInner {
         &self,
         from_offset: i64,
         limit_offset: i64,
-        may: impl Fn(&Segment) -> bool,
-        mut wanted: impl FnMut(&Row, i64) -> bool,
-    ) -> Result<Option<Row>, ReadError> {
-        let before = |row: &Row| row.end_offset() <= from_offset;
+        may_match: impl Fn(&Segment) -> bool,
+        mut matches: impl FnMut(&IndexEntry, i64) -> bool,
+    ) -> Result<Option<IndexEntry>, ReadError> {
+        let before = |index_entry: &IndexEntry| index_entry.end_offset() <= from_offset;
         let (base, segments, tail, tail_first, first) = {
             let state = self.state.lock();
-            let skipped = state.tail.partition_point(|t| before(&t.row));
-            let rows = state.tail.range(skipped..).map(|t| t.row);
-            let tail: Vec<Row> = rows.take_while(|r| r.base_offset < limit_offset).collect();
+            let skipped = state.tail.partition_point(|t| before(&t.index_entry));
+            let in_tail = state.tail.range(skipped..).map(|t| t.index_entry);
+            let tail: Vec<IndexEntry> = in_tail
+                .take_while(|r| r.base_offset < limit_offset)
+                .collect();
             let tail_first = state.tail_first().unwrap_or(u64::MAX);
             let (base, segments) = (state.base.clone(), state.segments.clone());
             (base, segments, tail, tail_first, state.first_index())
         };
-        let mut hit = |row: &Row| {
-            let inside = !before(row) && row.base_offset < limit_offset;
-            let holds = row.records > 0 && row.length > 0;
-            holds && inside && wanted(row, from_offset)
+        let mut hit = |index_entry: &IndexEntry| {
+            let inside = !before(index_entry) && index_entry.base_offset < limit_offset;
+            let holds = index_entry.records > 0 && index_entry.length > 0;
+            holds && inside && matches(index_entry, from_offset)
         };
         for segment in base {
             let between =
                 segment.next_offset > from_offset && segment.file.base_offset < limit_offset;
-            if between && may(&segment) {
-                let (rows, ledger) = segment.whole()?;
-                for ordinal in ledger.partition_point(0, before)?..rows {
-                    let row = ledger.row(ordinal)?;
-                    if row.base_offset >= limit_offset {
+            if between && may_match(&segment) {
+                let (entry_count, segment_index) = segment.complete_index()?;
+                for ordinal in segment_index.partition_point(0, before)?..entry_count {
+                    let index_entry = segment_index.entry(ordinal)?;
+                    if index_entry.base_offset >= limit_offset {
                         return Ok(None);
                     }
-                    if hit(&row) {
-                        return Ok(Some(row));
+                    if hit(&index_entry) {
+                        return Ok(Some(index_entry));
                     }
                 }
             }
         }
-        let mut hit = |row: &Row| row.index >= first && hit(row);
+        let mut hit = |index_entry: &IndexEntry| index_entry.index >= first && hit(index_entry);
         for segment in segments {
-            let wanted = segment.next_offset > from_offset
+            let overlaps = segment.next_offset > from_offset
                 && segment.file.base_offset < limit_offset
                 && segment.file.base_index < tail_first
-                && may(&segment);
+                && may_match(&segment);
             // What was purged before it was copied leaves a segment that has no file yet.
-            if wanted && segment.readable_rows() > 0 {
-                let (rows, ledger) = segment.readable()?;
-                let end = rows.min(tail_first - segment.file.base_index);
-                for ordinal in ledger.partition_point(0, before)?..end {
-                    let row = ledger.row(ordinal)?;
-                    if row.base_offset >= limit_offset {
+            if overlaps && segment.readable_count() > 0 {
+                let (entry_count, segment_index) = segment.readable_index()?;
+                let end = entry_count.min(tail_first - segment.file.base_index);
+                for ordinal in segment_index.partition_point(0, before)?..end {
+                    let index_entry = segment_index.entry(ordinal)?;
+                    if index_entry.base_offset >= limit_offset {
                         return Ok(None);
                     }
-                    if hit(&row) {
-                        return Ok(Some(row));
+                    if hit(&index_entry) {
+                        return Ok(Some(index_entry));
                     }
                 }
             }
         }
-        Ok(tail.into_iter().find(|row| hit(row)))
+        Ok(tail.into_iter().find(|index_entry| hit(index_entry)))
     }
 }
 

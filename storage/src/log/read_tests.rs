@@ -1,7 +1,7 @@
 //! Which reads can be planned without the disk.
 
 use crate::vfs::SimFs;
-use crate::{Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions, Pump};
+use crate::{Disk, DiskOptions, Entry, EntryId, Log, LogEntryKind, LogKey, LogOptions, Pump};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ fn reopened_log() -> (Log, Disk) {
             term: 1 + index / 5,
             index,
         },
-        kind: Kind::Data,
+        kind: LogEntryKind::Data,
         base_offset: index as i64,
         records: 1,
         max_timestamp: 0,
@@ -54,7 +54,7 @@ fn reopened_log() -> (Log, Disk) {
 #[test]
 fn terms_and_the_starts_of_terms_and_segments_read_no_index() {
     let (log, _disk) = reopened_log();
-    let cached = || (0..30).filter(|index| log.are_rows_cached(*index)).count();
+    let cached = || (0..30).filter(|index| log.is_index_cached(*index)).count();
     let before = cached();
     for index in 0..=30 {
         assert_eq!(log.term_at(index), Some(1 + index / 5));
@@ -67,9 +67,9 @@ fn terms_and_the_starts_of_terms_and_segments_read_no_index() {
     assert_eq!(log.offset_in_memory(2), None);
     assert_eq!(cached(), before);
 
-    assert!(!log.are_rows_cached(2));
-    log.prefetch_rows(2);
-    assert!(log.are_rows_cached(2));
+    assert!(!log.is_index_cached(2));
+    log.prefetch_index(2);
+    assert!(log.is_index_cached(2));
     assert_eq!(log.offset_at(2), 2);
 }
 

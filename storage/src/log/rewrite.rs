@@ -11,13 +11,13 @@
 use crate::checkpoint::format::encode_segment;
 use crate::error::{ReadError, RewriteError};
 use crate::log::Log;
-use crate::log::segment_writer::{PIECE_BYTES, SegmentWriter};
-use crate::log::state::{Segment, State};
-use crate::segment::ledger::Row;
-use crate::segment::{Ledger, SegmentInfo};
+use crate::log::segment_writer::{CHUNK_BYTES, SegmentWriter};
+use crate::log::state::{LogState, Segment};
+use crate::segment::index_format::IndexEntry;
+use crate::segment::{SegmentIndex, SegmentInfo};
 use crate::vfs::Mapped;
 use crate::wal::group::Operation;
-use crate::{Done, Kind};
+use crate::{DoneCallback, LogEntryKind};
 use bytes::Bytes;
 
 /// A segment of the base.
@@ -32,7 +32,7 @@ impl Log {
     pub fn base_segments(&self) -> Vec<BaseSegment> {
         let state = self.0.state.lock();
         let base = state.base.iter();
-        base.take_while(|s| s.file.written_rows() >= s.rows)
+        base.take_while(|s| s.file.written_entries() >= s.entry_count)
             .map(|segment| BaseSegment {
                 log: self.clone(),
                 segment: segment.clone(),
@@ -67,20 +67,21 @@ impl BaseSegment {
     ///
     /// # Errors
     /// If its files cannot be read; damage fences the log.
-    pub fn entries_from(&self, row: u64) -> Result<BaseEntries, ReadError> {
+    pub fn entries_from(&self, ordinal: u64) -> Result<BaseEntries, ReadError> {
         let file = &self.segment.file;
-        let ledger = file.ledger(self.segment.rows);
-        let ledger = ledger.and_then(|ledger| ledger.load(row).map(|()| ledger));
-        let ledger = self.log.0.noted(ledger)?;
+        let segment_index = file.index(self.segment.entry_count);
+        let segment_index = segment_index
+            .and_then(|segment_index| segment_index.load(ordinal).map(|()| segment_index));
+        let segment_index = self.log.0.fence_on_damage(segment_index)?;
         let map = match self.segment.bytes {
             0 => None,
-            bytes => Some(self.log.0.noted(file.log(bytes))?),
+            bytes => Some(self.log.0.fence_on_damage(file.log(bytes))?),
         };
         Ok(BaseEntries {
-            of: self.clone(),
-            ledger,
+            source: self.clone(),
+            segment_index,
             map,
-            next: row,
+            next: ordinal,
             ahead: 0,
             loaded: 0,
         })
@@ -90,8 +91,8 @@ impl BaseSegment {
 /// See [`BaseSegment::entries`]. Control entries in the base have no payload and no meaning.
 #[derive(Debug)]
 pub struct BaseEntries {
-    of: BaseSegment,
-    ledger: Ledger,
+    source: BaseSegment,
+    segment_index: SegmentIndex,
     map: Option<Mapped>,
     next: u64,
     /// The position up to which readahead was requested.
@@ -101,38 +102,38 @@ pub struct BaseEntries {
 }
 
 impl BaseEntries {
-    fn entry(&mut self, ordinal: u64) -> Result<(Row, Bytes), ReadError> {
-        let row = self.ledger.row(ordinal)?;
-        let (Some(map), true) = (&self.map, row.length > 0) else {
-            return Ok((row, Bytes::new()));
+    fn entry(&mut self, ordinal: u64) -> Result<(IndexEntry, Bytes), ReadError> {
+        let index_entry = self.segment_index.entry(ordinal)?;
+        let (Some(map), true) = (&self.map, index_entry.length > 0) else {
+            return Ok((index_entry, Bytes::new()));
         };
-        let range = row.position as usize..row.end_position() as usize;
+        let range = index_entry.position as usize..index_entry.end_position() as usize;
         let mut _permit = None;
         if range.end > self.ahead {
-            let to = (range.end + PIECE_BYTES).min(map.len());
+            let to = (range.end + CHUNK_BYTES).min(map.len());
             if !map.resident(range.start.min(to)..to) {
-                let scheduler = &self.of.log.0.engine.scheduler;
-                _permit = scheduler.admit_read(PIECE_BYTES as u64);
+                let scheduler = &self.source.log.0.engine.scheduler;
+                _permit = scheduler.admit_read(CHUNK_BYTES as u64);
             }
             map.prefetch(range.start..to);
             self.ahead = to;
         }
-        let file = &self.of.segment.file;
-        file.check_payload(&row, map, &mut self.loaded)?;
-        Ok((row, map.slice(range)))
+        let file = &self.source.segment.file;
+        file.check_payload(&index_entry, map, &mut self.loaded)?;
+        Ok((index_entry, map.slice(range)))
     }
 }
 
 impl Iterator for BaseEntries {
-    type Item = Result<(Row, Bytes), ReadError>;
+    type Item = Result<(IndexEntry, Bytes), ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.next >= self.of.segment.rows {
+        if self.next >= self.source.segment.entry_count {
             return None;
         }
         let entry = self.entry(self.next);
         self.next += 1;
-        Some(self.of.log.0.noted(entry))
+        Some(self.source.log.0.fence_on_damage(entry))
     }
 }
 
@@ -170,23 +171,26 @@ impl Rewriter {
     /// written.
     pub fn push(
         &mut self,
-        row: &Row,
+        index_entry: &IndexEntry,
         bytes: &[u8],
         max_timestamp: i64,
     ) -> Result<(), RewriteError> {
         let last = self.group.last().map_or(0, |s| s.last.index);
-        if !(self.next..=last).contains(&row.index) || row.kind != Kind::Data || bytes.is_empty() {
+        if !(self.next..=last).contains(&index_entry.index)
+            || index_entry.kind != LogEntryKind::Data
+            || bytes.is_empty()
+        {
             return Err(RewriteError::Order {
                 expected: self.next..=last,
-                found: row.index,
+                found: index_entry.index,
             });
         }
-        let kept = Row {
+        let kept = IndexEntry {
             max_timestamp,
-            ..*row
+            ..*index_entry
         };
         self.writer.push(kept, bytes)?;
-        self.next = row.index + 1;
+        self.next = index_entry.index + 1;
         Ok(())
     }
 
@@ -195,11 +199,11 @@ impl Rewriter {
     ///
     /// # Errors
     /// Nothing was changed, and `done` will not be called.
-    pub fn swap(mut self, clean: bool, done: Done) -> Result<(), RewriteError> {
+    pub fn swap(mut self, clean: bool, done: DoneCallback) -> Result<(), RewriteError> {
         let new = self.seal(clean)?;
         let inner = self.log.0.clone();
-        let mut state = inner.to_write()?;
-        if !holds(&state, &self.group) {
+        let mut state = inner.lock_for_write()?;
+        if !base_contains(&state, &self.group) {
             return Err(RewriteError::Changed);
         }
         let dropped = state.rewrite(&new).ok_or(RewriteError::Changed)?;
@@ -231,7 +235,7 @@ impl Rewriter {
 }
 
 /// Whether the base still has exactly these segments, consecutively.
-fn holds(state: &State, group: &[Segment]) -> bool {
+fn base_contains(state: &LogState, group: &[Segment]) -> bool {
     let Some(first) = group.first() else {
         return false;
     };
@@ -239,7 +243,8 @@ fn holds(state: &State, group: &[Segment]) -> bool {
     let Some(now) = from.and_then(|from| state.base.get(from..from + group.len())) else {
         return false;
     };
-    let same =
-        |(a, b): (&Segment, &Segment)| (a.file.id, a.rows, a.last) == (b.file.id, b.rows, b.last);
+    let same = |(a, b): (&Segment, &Segment)| {
+        (a.file.id, a.entry_count, a.last) == (b.file.id, b.entry_count, b.last)
+    };
     now.iter().zip(group).all(same)
 }

@@ -5,21 +5,21 @@ use crate::error::RewriteError;
 use crate::log::Log;
 use crate::log::new_files::NewFiles;
 use crate::log::state::Segment;
-use crate::segment::Origin;
-use crate::segment::ledger::{Layout, LedgerHeader, Row, row_seed};
+use crate::segment::SegmentOrigin;
+use crate::segment::index_format::{IndexEntry, IndexHeader, IndexLayout, index_seed};
 use crate::vfs::VfsFile;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 /// The size of one write.
-pub(super) const PIECE_BYTES: usize = 1 << 20;
+pub(super) const CHUNK_BYTES: usize = 1 << 20;
 
 /// Buffers appends to a new file.
 #[derive(Debug)]
 struct BufferedFile {
     file: Arc<dyn VfsFile>,
     written: u64,
-    waiting: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl BufferedFile {
@@ -27,13 +27,13 @@ impl BufferedFile {
         Self {
             file,
             written: 0,
-            waiting: Vec::new(),
+            buffer: Vec::new(),
         }
     }
 
     fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.waiting.extend_from_slice(bytes);
-        if self.waiting.len() >= PIECE_BYTES {
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= CHUNK_BYTES {
             self.flush()
         } else {
             Ok(())
@@ -41,11 +41,11 @@ impl BufferedFile {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if !self.waiting.is_empty() {
-            let piece = [IoSlice::new(&self.waiting)];
+        if !self.buffer.is_empty() {
+            let piece = [IoSlice::new(&self.buffer)];
             self.file.write_all_at(&piece, self.written)?;
-            self.written += self.waiting.len() as u64;
-            self.waiting.clear();
+            self.written += self.buffer.len() as u64;
+            self.buffer.clear();
         }
         Ok(())
     }
@@ -58,7 +58,7 @@ pub(super) struct SegmentWriter {
     files: NewFiles,
     payloads: BufferedFile,
     index: BufferedFile,
-    rows: u64,
+    entry_count: u64,
     bytes: u64,
     first_timestamp: i64,
     max_timestamp: i64,
@@ -69,8 +69,8 @@ impl SegmentWriter {
     pub fn create(log: &Log, base_offset: i64, base_index: u64) -> Result<Self, RewriteError> {
         log.0.engine.status.check()?;
         let files = NewFiles::create(log, base_offset, base_index)?;
-        let header = LedgerHeader {
-            layout: Layout::Sparse,
+        let header = IndexHeader {
+            layout: IndexLayout::Sparse,
             key: log.key(),
             base_offset,
             base_index,
@@ -78,9 +78,9 @@ impl SegmentWriter {
         let mut writer = Self {
             log: log.clone(),
             payloads: BufferedFile::create(files.log.clone()),
-            index: BufferedFile::create(files.ledger.clone()),
+            index: BufferedFile::create(files.index_file.clone()),
             files,
-            rows: 0,
+            entry_count: 0,
             bytes: 0,
             first_timestamp: -1,
             max_timestamp: -1,
@@ -97,28 +97,30 @@ impl SegmentWriter {
     }
 
     /// Adds an entry. Its position, length and checksum are computed here.
-    pub fn push(&mut self, row: Row, bytes: &[u8]) -> Result<(), RewriteError> {
-        let row = Row {
+    pub fn push(&mut self, index_entry: IndexEntry, bytes: &[u8]) -> Result<(), RewriteError> {
+        let index_entry = IndexEntry {
             position: self.bytes,
             length: bytes.len() as u32,
             payload_crc: crc32fast::hash(bytes),
-            ..row
+            ..index_entry
         };
         let before = self.payloads.written;
         self.payloads
             .push(bytes)
             .map_err(|e| self.files.failed(e))?;
         if self.payloads.written > before {
-            self.files.begin_sync(before..self.payloads.written)?;
+            self.files.start_writeback(before..self.payloads.written)?;
         }
-        let written = self.index.push(&row.encode(row_seed(self.log.key())));
+        let written = self
+            .index
+            .push(&index_entry.encode(index_seed(self.log.key())));
         written.map_err(|e| self.files.failed(e))?;
-        self.rows += 1;
-        self.bytes += u64::from(row.length);
+        self.entry_count += 1;
+        self.bytes += u64::from(index_entry.length);
         if self.first_timestamp < 0 {
-            self.first_timestamp = row.max_timestamp;
+            self.first_timestamp = index_entry.max_timestamp;
         }
-        self.max_timestamp = self.max_timestamp.max(row.max_timestamp);
+        self.max_timestamp = self.max_timestamp.max(index_entry.max_timestamp);
         Ok(())
     }
 
@@ -128,23 +130,23 @@ impl SegmentWriter {
         written.map_err(|e| self.files.failed(e))?;
         self.files.sync()?;
         // The files are complete, so readers find every entry, and check each payload once.
-        let origin = Origin {
+        let origin = SegmentOrigin {
             id: self.files.segment.id,
             base_offset: self.files.segment.base_offset,
             base_index: self.files.segment.base_index,
-            rows: self.rows,
+            entry_count: self.entry_count,
             bytes: self.bytes,
         };
         let file = self.log.0.engine.segment(self.log.key(), origin);
-        file.seal(self.rows);
+        file.seal(self.entry_count);
         Ok(Segment {
-            rows: self.rows,
+            entry_count: self.entry_count,
             bytes: self.bytes,
             last,
             next_offset,
             max_timestamp: self.max_timestamp,
             first_timestamp: self.first_timestamp,
-            look: None,
+            last_write: None,
             sealed: true,
             clean: false,
             file,

@@ -5,10 +5,10 @@ use crate::error::{ReadError, WriteError};
 use crate::locks::MutexGuard;
 use crate::log::Log;
 use crate::log::base::Base;
-use crate::log::files::Incoming;
-use crate::log::state::{Captured, State};
+use crate::log::state::{CapturedState, LogState};
+use crate::log::transfer::IncomingFiles;
 use crate::wal::group::Operation;
-use crate::{Done, EntryId};
+use crate::{DoneCallback, EntryId};
 use bytes::Bytes;
 
 impl Log {
@@ -19,7 +19,7 @@ impl Log {
     /// If the segment index cannot be read.
     pub fn is_replaced_by(&self, upto: EntryId) -> Result<bool, ReadError> {
         let replaced = self.0.state.lock().replaced_by(upto);
-        self.0.noted(replaced)
+        self.0.fence_on_damage(replaced)
     }
 
     /// Puts a snapshot below the log. If `upto` is not among its entries, or differs in its term,
@@ -34,10 +34,12 @@ impl Log {
         upto: EntryId,
         next_offset: i64,
         snapshot: Bytes,
-        files: Option<Incoming>,
-        done: Done,
+        files: Option<IncomingFiles>,
+        done: DoneCallback,
     ) -> Result<(), WriteError> {
-        let base = files.as_ref().map_or_else(Bytes::new, Incoming::encoded);
+        let base = files
+            .as_ref()
+            .map_or_else(Bytes::new, IncomingFiles::encoded);
         self.0.check_size(snapshot.len() + base.len())?;
         self.0.engine.status.check()?;
         let state = self.0.state.lock();
@@ -51,18 +53,18 @@ impl Log {
             Ok(replaces) => replaces,
             Err(error) => {
                 drop(state);
-                return self.0.noted(Err(error)).map_err(WriteError::from);
+                return self.0.fence_on_damage(Err(error)).map_err(WriteError::from);
             }
         };
         let described = snapshot.clone();
-        let describe = move |s: &State| Operation::Snapshot {
+        let describe = move |s: &LogState| Operation::Snapshot {
             upto,
             next_offset: s.start_offset,
             state: described,
             // Recovery does not know of the fence, and must get the same result.
             replaces: Some(replaces),
         };
-        let change = |s: &mut State| {
+        let change = |s: &mut LogState| {
             if replaces {
                 return Ok(s.replace(upto, snapshot, next_offset, Base::default()));
             }
@@ -70,7 +72,7 @@ impl Log {
             s.capture(upto, snapshot);
             Ok(dropped)
         };
-        self.0.reshape(state, change, describe, done)
+        self.0.change_segments(state, change, describe, done)
     }
 
     #[allow(
@@ -79,31 +81,31 @@ impl Log {
     )]
     fn install_above_base(
         &self,
-        state: MutexGuard<'_, State>,
+        state: MutexGuard<'_, LogState>,
         floor: i64,
         upto: EntryId,
         next_offset: i64,
         snapshot: Bytes,
-        files: Option<Incoming>,
-        done: Done,
+        files: Option<IncomingFiles>,
+        done: DoneCallback,
     ) -> Result<(), WriteError> {
         let replaced = match state.replaced_by(upto) {
             Ok(replaced) => replaced,
             Err(error) => {
                 drop(state);
-                return self.0.noted(Err(error)).map_err(WriteError::from);
+                return self.0.fence_on_damage(Err(error)).map_err(WriteError::from);
             }
         };
         if !replaced {
             // The state is queued first: purged entries cannot be applied again after a crash.
-            let captured = Captured {
+            let captured = CapturedState {
                 applied: upto,
                 state: snapshot,
             };
             let state = self.0.capture(state, captured, Box::new(|_| {}));
-            return self.settle(state, upto, floor, done);
+            return self.move_to_base(state, upto, floor, done);
         }
-        let base = files.map(Incoming::into_base).unwrap_or_default();
+        let base = files.map(IncomingFiles::into_base).unwrap_or_default();
         let encoded = encode_base(base.segments.iter(), &base.terms);
         let operation = Operation::Replace {
             upto,
@@ -111,7 +113,7 @@ impl Log {
             state: snapshot.clone(),
             base: encoded,
         };
-        let change = |s: &mut State| Ok(s.replace(upto, snapshot, next_offset, base));
-        self.0.reshape(state, change, |_| operation, done)
+        let change = |s: &mut LogState| Ok(s.replace(upto, snapshot, next_offset, base));
+        self.0.change_segments(state, change, |_| operation, done)
     }
 }

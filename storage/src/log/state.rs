@@ -9,10 +9,10 @@
 
 use crate::bypass::backlog::Backlog;
 use crate::error::{AppendError, Damage, ReadError};
-use crate::segment::last_write::Look;
-use crate::segment::ledger::Row;
+use crate::segment::index_format::IndexEntry;
+use crate::segment::last_write::LastWrite;
 use crate::segment::{SegmentFile, SegmentInfo, damage};
-use crate::{Entry, EntryId, Kind, LogKey};
+use crate::{Entry, EntryId, LogEntryKind, LogKey};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ impl Default for LogOptions {
 
 /// Where a log begins and ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub struct LogBounds {
     pub purged: Option<EntryId>,
     pub first_index: u64,
     /// The last entry present, or the last purged one if none is.
@@ -56,7 +56,7 @@ pub struct TermStart {
 
 /// The owner's state after `applied`, kept in the checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Captured {
+pub struct CapturedState {
     pub applied: EntryId,
     pub state: Bytes,
 }
@@ -66,14 +66,14 @@ pub struct Captured {
 pub(crate) struct Segment {
     pub file: Arc<SegmentFile>,
     /// The number of entries in the segment index.
-    pub rows: u64,
+    pub entry_count: u64,
     pub bytes: u64,
     pub last: EntryId,
     pub next_offset: i64,
     pub max_timestamp: i64,
     pub first_timestamp: i64,
     /// See `age`.
-    pub look: Option<Look>,
+    pub last_write: Option<LastWrite>,
     pub sealed: bool,
     pub clean: bool,
 }
@@ -81,33 +81,33 @@ pub(crate) struct Segment {
 impl Segment {
     fn new(file: Arc<SegmentFile>, first: EntryId) -> Self {
         Self {
-            rows: 0,
+            entry_count: 0,
             bytes: 0,
             last: first,
             next_offset: file.base_offset,
             max_timestamp: -1,
             first_timestamp: -1,
-            look: None,
+            last_write: None,
             sealed: false,
             clean: false,
             file,
         }
     }
 
-    fn push(&mut self, row: &Row) {
-        self.rows += 1;
-        self.bytes = row.end_position();
-        self.last = row.id();
-        self.next_offset = row.end_offset();
-        self.max_timestamp = self.max_timestamp.max(row.max_timestamp);
+    fn push(&mut self, index_entry: &IndexEntry) {
+        self.entry_count += 1;
+        self.bytes = index_entry.end_position();
+        self.last = index_entry.id();
+        self.next_offset = index_entry.end_offset();
+        self.max_timestamp = self.max_timestamp.max(index_entry.max_timestamp);
         if self.first_timestamp < 0 {
-            self.first_timestamp = row.max_timestamp;
+            self.first_timestamp = index_entry.max_timestamp;
         }
     }
 
     pub fn seal(&mut self) {
         self.sealed = true;
-        self.file.seal(self.rows);
+        self.file.seal(self.entry_count);
     }
 
     fn accepts(&self, length: u32, max_timestamp: i64, options: &LogOptions) -> bool {
@@ -137,16 +137,16 @@ impl Segment {
 #[derive(Debug, Clone)]
 pub(crate) struct TailEntry {
     pub file: Arc<SegmentFile>,
-    pub row: Row,
+    pub index_entry: IndexEntry,
     pub head: Bytes,
     pub body: Bytes,
 }
 
 /// Segments whose files are deleted once the operation that dropped them is durable.
-pub(crate) type Dropped = Vec<Arc<SegmentFile>>;
+pub(crate) type DroppedSegments = Vec<Arc<SegmentFile>>;
 
 #[derive(Debug)]
-pub(crate) struct State {
+pub(crate) struct LogState {
     pub key: LogKey,
     pub options: LogOptions,
     /// Oldest first.
@@ -166,7 +166,7 @@ pub(crate) struct State {
     pub start_offset: i64,
     pub end_offset: i64,
     pub vote: Option<Bytes>,
-    pub captured: Option<Captured>,
+    pub captured: Option<CapturedState>,
     pub fenced: Option<Damage>,
     /// Set when the log is deleted. Its files are those with segment ids below this value.
     pub deleted: Option<u64>,
@@ -182,7 +182,7 @@ pub(crate) struct State {
     pub unsaved: bool,
 }
 
-impl State {
+impl LogState {
     pub fn new(key: LogKey, options: LogOptions) -> Self {
         Self {
             key,
@@ -224,8 +224,8 @@ impl State {
     }
 
     #[inline]
-    pub fn bounds(&self) -> Bounds {
-        Bounds {
+    pub fn bounds(&self) -> LogBounds {
+        LogBounds {
             purged: self.purged,
             first_index: self.first_index(),
             last: self.last,
@@ -266,11 +266,11 @@ impl State {
     }
 
     pub fn tail_first(&self) -> Option<u64> {
-        self.tail.front().map(|t| t.row.index)
+        self.tail.front().map(|t| t.index_entry.index)
     }
 
     /// The index entry of an entry that is present. Fails only if the segment index is corrupt.
-    pub fn row(&self, index: u64) -> Result<Option<Row>, ReadError> {
+    pub fn index_entry(&self, index: u64) -> Result<Option<IndexEntry>, ReadError> {
         let present = index >= self.first_index()
             && self.has_entries()
             && self.last.is_some_and(|last| index <= last.index);
@@ -280,14 +280,17 @@ impl State {
         if let Some(first) = self.tail_first()
             && index >= first
         {
-            return Ok(self.tail.get((index - first) as usize).map(|t| t.row));
+            return Ok(self
+                .tail
+                .get((index - first) as usize)
+                .map(|t| t.index_entry));
         }
         let Some(at) = self.segment_of(index) else {
             return Ok(None);
         };
         let file = &self.segments[at].file;
         let ordinal = index - file.base_index;
-        file.ledger(ordinal + 1)?.row(ordinal).map(Some)
+        file.index(ordinal + 1)?.entry(ordinal).map(Some)
     }
 
     /// Refuses an entry that does not continue the log.
@@ -303,7 +306,7 @@ impl State {
                 found: entry.id.index,
             });
         }
-        if entry.kind == Kind::Data && entry.base_offset != end_offset {
+        if entry.kind == LogEntryKind::Data && entry.base_offset != end_offset {
             return Err(AppendError::Offset {
                 index: entry.id.index,
                 found: entry.base_offset,
@@ -366,7 +369,7 @@ impl State {
         }
         let at = self.segments.len() - 1;
         let segment = &mut self.segments[at];
-        let row = Row {
+        let index_entry = IndexEntry {
             index: entry.id.index,
             term: entry.id.term,
             base_offset: self.end_offset,
@@ -377,11 +380,11 @@ impl State {
             kind: entry.kind,
             payload_crc,
         };
-        segment.push(&row);
-        let data = entry.kind == Kind::Data;
+        segment.push(&index_entry);
+        let data = entry.kind == LogEntryKind::Data;
         let staged = TailEntry {
             file: segment.file.clone(),
-            row,
+            index_entry,
             head: if data {
                 entry.head.clone()
             } else {
@@ -396,17 +399,17 @@ impl State {
         if !data {
             // A copy: a slice would keep its whole receive buffer or WAL group until the entry is purged.
             let payload = [&entry.head[..], &entry.body[..]].concat();
-            self.control.insert(row.index, payload.into());
+            self.control.insert(index_entry.index, payload.into());
         }
-        if self.terms.last().is_none_or(|t| t.term != row.term) {
+        if self.terms.last().is_none_or(|t| t.term != index_entry.term) {
             self.terms.push(TermStart {
-                term: row.term,
-                index: row.index,
-                offset: row.base_offset,
+                term: index_entry.term,
+                index: index_entry.index,
+                offset: index_entry.base_offset,
             });
         }
-        self.last = Some(row.id());
-        self.end_offset = row.end_offset();
+        self.last = Some(index_entry.id());
+        self.end_offset = index_entry.end_offset();
         self.tail.push_back(staged);
         #[cfg(debug_assertions)]
         self.check_invariants();
@@ -418,7 +421,7 @@ impl State {
         while self
             .tail
             .front()
-            .is_some_and(|t| t.row.index <= last_index && t.file.holds(&t.row))
+            .is_some_and(|t| t.index_entry.index <= last_index && t.file.holds(&t.index_entry))
         {
             self.tail.pop_front();
         }
@@ -437,23 +440,27 @@ impl State {
         &mut self,
         keep: Option<u64>,
         end_offset: Option<i64>,
-    ) -> Result<Dropped, ReadError> {
+    ) -> Result<DroppedSegments, ReadError> {
         let first = self.first_index();
         let Some(last) = self.last.filter(|_| self.has_entries()) else {
             return Ok(Vec::new());
         };
         match keep {
             Some(keep) if keep >= last.index => Ok(Vec::new()),
-            Some(keep) if keep >= first => self.cut(keep, end_offset),
+            Some(keep) if keep >= first => self.truncate_within(keep, end_offset),
             _ => Ok(self.clear(self.purged, self.start_offset)),
         }
     }
 
-    fn cut(&mut self, keep: u64, end_offset: Option<i64>) -> Result<Dropped, ReadError> {
+    fn truncate_within(
+        &mut self,
+        keep: u64,
+        end_offset: Option<i64>,
+    ) -> Result<DroppedSegments, ReadError> {
         let Some(at) = self.segment_of(keep) else {
             return Ok(Vec::new());
         };
-        let (bytes, end_offset, max_timestamp) = match (self.cut_at(at, keep), end_offset) {
+        let (bytes, end_offset, max_timestamp) = match (self.measure_prefix(at, keep), end_offset) {
             (Ok((bytes, _, newest)), Some(recorded)) => (bytes, recorded, newest),
             (Ok(found), None) => found,
             // The values before the cut are upper bounds, which is enough: they only measure the
@@ -475,13 +482,13 @@ impl State {
         {
             // It is sealed at its length before the truncation, because queued copies must still fit.
             cut.seal();
-            cut.rows = keep - cut.file.base_index + 1;
+            cut.entry_count = keep - cut.file.base_index + 1;
             cut.bytes = bytes;
             cut.last = last;
             cut.next_offset = end_offset;
             cut.max_timestamp = max_timestamp;
         }
-        while self.tail.back().is_some_and(|t| t.row.index > keep) {
+        while self.tail.back().is_some_and(|t| t.index_entry.index > keep) {
             self.tail.pop_back();
         }
         self.terms.retain(|t| t.index <= keep);
@@ -495,13 +502,13 @@ impl State {
     }
 
     /// Bytes, end offset and newest timestamp of a segment that ends with `keep`.
-    fn cut_at(&self, at: usize, keep: u64) -> Result<(u64, i64, i64), ReadError> {
-        let Some(row) = self.row(keep)? else {
-            let path = &self.segments[at].file.ledger_path;
+    fn measure_prefix(&self, at: usize, keep: u64) -> Result<(u64, i64, i64), ReadError> {
+        let Some(index_entry) = self.index_entry(keep)? else {
+            let path = &self.segments[at].file.index_path;
             return Err(damage(path, 0, &format!("entry {keep} is not in it")).into());
         };
-        let newest = self.newest_until(at, keep)?;
-        Ok((row.end_position(), row.end_offset(), newest))
+        let newest = self.max_timestamp_until(at, keep)?;
+        Ok((index_entry.end_position(), index_entry.end_offset(), newest))
     }
 
     pub fn term_of(&self, index: u64) -> u64 {
@@ -509,11 +516,11 @@ impl State {
         after.checked_sub(1).map_or(0, |at| self.terms[at].term)
     }
 
-    fn newest_until(&self, at: usize, keep: u64) -> Result<i64, ReadError> {
+    fn max_timestamp_until(&self, at: usize, keep: u64) -> Result<i64, ReadError> {
         let mut newest = -1;
         for index in self.segments[at].file.base_index..=keep {
-            if let Some(row) = self.row(index)? {
-                newest = newest.max(row.max_timestamp);
+            if let Some(index_entry) = self.index_entry(index)? {
+                newest = newest.max(index_entry.max_timestamp);
             }
         }
         Ok(newest)
@@ -540,7 +547,7 @@ impl State {
         &mut self,
         upto: EntryId,
         start_offset: Option<i64>,
-    ) -> Result<Dropped, ReadError> {
+    ) -> Result<DroppedSegments, ReadError> {
         if self.purged.is_some_and(|p| p.index >= upto.index) {
             return Ok(Vec::new());
         }
@@ -554,8 +561,8 @@ impl State {
         let next = upto.index + 1;
         let start_offset = match start_offset {
             Some(recorded) => recorded,
-            None => match self.row(next)? {
-                Some(row) => row.base_offset,
+            None => match self.index_entry(next)? {
+                Some(index_entry) => index_entry.base_offset,
                 None => return Ok(Vec::new()),
             },
         };
@@ -563,7 +570,11 @@ impl State {
             .segments
             .partition_point(|s| s.last.index <= upto.index);
         let dropped: Vec<Segment> = self.segments.drain(..whole).collect();
-        while self.tail.front().is_some_and(|t| t.row.index <= upto.index) {
+        while self
+            .tail
+            .front()
+            .is_some_and(|t| t.index_entry.index <= upto.index)
+        {
             self.tail.pop_front();
         }
         self.control = self.control.split_off(&next);
@@ -579,20 +590,23 @@ impl State {
     /// True if nothing of the log stays when a snapshot up to `upto` is put below it.
     pub fn replaced_by(&self, upto: EntryId) -> Result<bool, ReadError> {
         // The last purged entry matches too: it has no index entry any more, but the log continues from it.
-        let ours = self.fenced.is_none()
-            && (self.purged == Some(upto) || self.row(upto.index)?.is_some_and(|r| r.id() == upto));
+        let has_entry = self.fenced.is_none()
+            && (self.purged == Some(upto)
+                || self
+                    .index_entry(upto.index)?
+                    .is_some_and(|r| r.id() == upto));
         // Without a floor no records are kept, so a snapshot at the log's last entry replaces all
         // of it.
-        Ok(!ours || (self.floor.is_none() && self.last == Some(upto)))
+        Ok(!has_entry || (self.floor.is_none() && self.last == Some(upto)))
     }
 
     /// Records the owner's state after the entry `applied`.
     pub fn capture(&mut self, applied: EntryId, state: Bytes) {
-        self.captured = Some(Captured { applied, state });
+        self.captured = Some(CapturedState { applied, state });
     }
 
     /// Empties the Raft log, which continues after `purged` at an offset. The base stays.
-    pub fn clear(&mut self, purged: Option<EntryId>, end_offset: i64) -> Dropped {
+    pub fn clear(&mut self, purged: Option<EntryId>, end_offset: i64) -> DroppedSegments {
         self.truncating = true;
         self.tail.clear();
         let ended = purged.map_or(0, |p| p.index + 1);
@@ -611,7 +625,7 @@ impl State {
 /// The size of an entry in its segment.
 pub(crate) fn entry_length(entry: &Entry) -> u32 {
     match entry.kind {
-        Kind::Data => (entry.head.len() + entry.body.len()) as u32,
-        Kind::Control(_) => 0,
+        LogEntryKind::Data => (entry.head.len() + entry.body.len()) as u32,
+        LogEntryKind::Control(_) => 0,
     }
 }

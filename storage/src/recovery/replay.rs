@@ -1,21 +1,21 @@
 //! Applies the WAL's operations to the logs of the checkpoint.
 
-use super::placed::Placed;
-use super::short_files::{Short, fence_short, short_file, short_files};
-use crate::checkpoint::format::{decode_base, decode_segment, segment_of};
-use crate::copy_queue::Job;
+use super::bypassed::BypassRecovery;
+use super::short_files::{ShortSegment, fence_short, short_file, short_files};
+use crate::checkpoint::format::{decode_base, decode_segment, open_segment};
+use crate::copy_queue::CopierJob;
 use crate::engine::Engine;
 use crate::error::{OpenError, ReadError};
 use crate::identity::FORMAT_OLDEST;
 use crate::log::base::Base;
 use crate::log::inner::{LogInner, Logs};
-use crate::log::state::{Dropped, LogOptions, State};
-use crate::segment::ledger::Row;
-use crate::segment::{Copy, Origin};
+use crate::log::state::{DroppedSegments, LogOptions, LogState};
+use crate::segment::index_format::IndexEntry;
+use crate::segment::{PendingCopy, SegmentOrigin};
 use crate::wal::group::{HEADER_BYTES, Operation, to_entry};
-use crate::wal::reader::{Found, WalFiles};
+use crate::wal::reader::{LocatedGroup, WalFiles};
 use crate::workers::Workers;
-use crate::{Entry, EntryId, Kind, LogKey};
+use crate::{Entry, EntryId, LogEntryKind, LogKey};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,8 +51,8 @@ pub(super) struct Replay<'a> {
     logs: Logs,
     /// The last deletion of a log: earlier operations on it are skipped.
     deletes: BTreeMap<LogKey, u64>,
-    short: Vec<Short>,
-    placed: Placed,
+    short: Vec<ShortSegment>,
+    bypassed: BypassRecovery,
     may_have_extents: bool,
     bytes: u64,
     progress: &'a dyn Fn(RecoveryProgress),
@@ -62,14 +62,14 @@ impl<'a> Replay<'a> {
     /// Measures the segments before anything is copied to them: a copy past a file's end would hide that it is short.
     pub fn new(
         workers: &'a Workers,
-        states: Vec<State>,
+        states: Vec<LogState>,
         format: u32,
         progress: &'a dyn Fn(RecoveryProgress),
     ) -> Self {
         let (engine, may_have_extents) = (&workers.engine, format > FORMAT_OLDEST);
         if may_have_extents {
-            let growing = states.iter().filter_map(|s| s.segments.last());
-            growing.for_each(|segment| segment.file.measure());
+            let active = states.iter().filter_map(|s| s.segments.last());
+            active.for_each(|segment| segment.file.record_length_at_open());
         }
         let short = states.iter().flat_map(short_files).collect();
         let mut logs = Logs::new();
@@ -84,7 +84,7 @@ impl<'a> Replay<'a> {
             logs,
             deletes: BTreeMap::new(),
             short,
-            placed: Placed::default(),
+            bypassed: BypassRecovery::default(),
             may_have_extents,
             bytes: 0,
             progress,
@@ -98,14 +98,14 @@ impl<'a> Replay<'a> {
             log.state.lock().check_all_invariants();
         }
         if self.may_have_extents {
-            self.placed.settle(self.workers, &self.logs)?;
+            self.bypassed.finish(self.workers, &self.logs)?;
         }
-        self.throw_away_deleted();
+        self.trash_deleted_logs();
         fence_short(&self.logs, &self.short);
         Ok((self.logs, self.bytes))
     }
 
-    pub fn run(&mut self, files: &WalFiles, chain: &[Found]) -> Result<(), OpenError> {
+    pub fn run(&mut self, files: &WalFiles, chain: &[LocatedGroup]) -> Result<(), OpenError> {
         self.find_deletes(files, chain)?;
         let total = self.logs.len();
         for found in chain {
@@ -138,7 +138,7 @@ impl<'a> Replay<'a> {
 
     /// Finds deletions before the replay, from the descriptors alone: a deleted log may have lost
     /// its files long ago.
-    fn find_deletes(&mut self, files: &WalFiles, chain: &[Found]) -> Result<(), OpenError> {
+    fn find_deletes(&mut self, files: &WalFiles, chain: &[LocatedGroup]) -> Result<(), OpenError> {
         for found in chain {
             let file = files.open(found.file)?;
             let len = HEADER_BYTES
@@ -164,12 +164,12 @@ impl<'a> Replay<'a> {
     /// Called after the replay, when it is known whether a log was created again. If so, the
     /// directory belongs to the new log, and `remove_unreferenced_files` removes the deleted one's
     /// files.
-    fn throw_away_deleted(&self) {
+    fn trash_deleted_logs(&self) {
         for key in self.deletes.keys().filter(|k| !self.logs.contains_key(k)) {
-            let mut state = State::new(*key, LogOptions::default());
+            let mut state = LogState::new(*key, LogOptions::default());
             state.deleted = Some(self.engine.next_segment_id());
             let log = LogInner::new(self.engine.clone(), state);
-            self.engine.copies.push(vec![Job::Trash(log)]);
+            self.engine.copies.push(vec![CopierJob::Trash(log)]);
         }
     }
 
@@ -181,15 +181,15 @@ impl<'a> Replay<'a> {
             return Ok(());
         }
         let engine = self.engine;
-        if matches!(operation, Operation::Settle { .. }) {
+        if matches!(operation, Operation::MoveToBase { .. }) {
             // The base is read from its files alone, so its entries must not wait in memory.
-            while self.workers.copier.lock().step(engine).moved() {}
+            while self.workers.copier.lock().step(engine).made_progress() {}
         }
         let log = self
             .logs
             .entry(key)
             .or_insert_with(|| {
-                LogInner::new(engine.clone(), State::new(key, LogOptions::default()))
+                LogInner::new(engine.clone(), LogState::new(key, LogOptions::default()))
             })
             .clone();
         let mut state = log.state.lock();
@@ -198,10 +198,10 @@ impl<'a> Replay<'a> {
         }
         let dropped = self.apply(&log, &mut state, operation)?;
         // A replayed drop is durable, so the copies queued for its segments can be skipped.
-        dropped.iter().for_each(|file| file.drop_files_later());
+        dropped.iter().for_each(|file| file.mark_dropped());
         engine
             .copies
-            .push(dropped.into_iter().map(Job::Drop).collect());
+            .push(dropped.into_iter().map(CopierJob::Drop).collect());
         state.set_last_op(op);
         Ok(())
     }
@@ -209,21 +209,21 @@ impl<'a> Replay<'a> {
     fn apply(
         &mut self,
         log: &Arc<LogInner>,
-        state: &mut State,
+        state: &mut LogState,
         operation: Operation,
-    ) -> Result<Dropped, ReplayError> {
-        let mut dropped = Dropped::new();
+    ) -> Result<DroppedSegments, ReplayError> {
+        let mut dropped = DroppedSegments::new();
         match operation {
             Operation::Entry {
-                row,
+                index_entry,
                 head,
                 body,
                 new_segment,
-                placed,
+                bypassed,
             } => {
-                check_follows(state, &row)?;
-                let entry = to_entry(&row, head, body);
-                self.append(log, state, &row, &entry, new_segment, placed);
+                check_follows(state, &index_entry)?;
+                let entry = to_entry(&index_entry, head, body);
+                self.append(log, state, &index_entry, &entry, new_segment, bypassed);
             }
             Operation::Begin {
                 segment,
@@ -239,7 +239,7 @@ impl<'a> Replay<'a> {
                 dropped = state.truncate(keep, end_offset)?
             }
             Operation::Purge { upto, start_offset } => dropped = state.purge(upto, start_offset)?,
-            Operation::Settle { upto, floor } => dropped = state.settle(upto, floor),
+            Operation::MoveToBase { upto, floor } => dropped = state.move_to_base(upto, floor),
             Operation::Snapshot {
                 upto,
                 next_offset,
@@ -264,27 +264,30 @@ impl<'a> Replay<'a> {
     fn append(
         &mut self,
         log: &Arc<LogInner>,
-        state: &mut State,
-        row: &Row,
+        state: &mut LogState,
+        index_entry: &IndexEntry,
         entry: &Entry,
         new_segment: bool,
-        placed: Option<Bytes>,
+        bypassed: Option<Bytes>,
     ) {
         let mut file = None;
         // A segment that holds nothing on this disk cannot be continued.
         if new_segment || !state.has_entries() {
-            let sealed = state.seal().into_iter().map(Job::Seal);
+            let sealed = state.seal().into_iter().map(CopierJob::Seal);
             self.engine.copies.push(sealed.collect());
-            let begun = self.placed.begun(log.key, row.index);
-            file = Some(begun.unwrap_or_else(|| log.next_segment(state, row.index)));
+            let begun = self.bypassed.take_begun(log.key, index_entry.index);
+            file = Some(begun.unwrap_or_else(|| log.next_segment(state, index_entry.index)));
         }
-        let tail = state.push(entry, row.length, row.payload_crc, file).clone();
-        self.short.extend(self.placed.note(log.key, &tail, placed));
-        self.engine.budget.charge(tail.row.length as usize);
-        state.durable = Some(row.id());
-        let copy = Copy {
+        let tail = state
+            .push(entry, index_entry.length, index_entry.payload_crc, file)
+            .clone();
+        self.short
+            .extend(self.bypassed.record(log.key, &tail, bypassed));
+        self.engine.budget.charge(tail.index_entry.length as usize);
+        state.durable = Some(index_entry.id());
+        let copy = PendingCopy {
             segment: tail.file,
-            row: tail.row,
+            index_entry: tail.index_entry,
             head: tail.head,
             body: tail.body,
         };
@@ -294,28 +297,32 @@ impl<'a> Replay<'a> {
     }
 
     fn begin_segment(&mut self, key: LogKey, id: u64, base_index: u64, base_offset: i64) {
-        let origin = Origin {
+        let origin = SegmentOrigin {
             id,
             base_offset,
             base_index,
-            rows: 0,
+            entry_count: 0,
             bytes: 0,
         };
-        self.placed.begin(key, self.engine.segment(key, origin));
+        self.bypassed.begin(key, self.engine.segment(key, origin));
     }
 
     fn open_base(&mut self, key: LogKey, encoded: &Bytes) -> Result<Base, ReplayError> {
         let (images, terms) = decode_base(encoded).ok_or(ReplayError::Undecodable)?;
-        let open = |image| segment_of(image, key, self.engine);
+        let open = |image| open_segment(image, key, self.engine);
         let segments: Vec<_> = images.iter().map(open).collect();
         self.short
             .extend(segments.iter().filter_map(|s| short_file(key, s)));
         Ok(Base { segments, terms })
     }
 
-    fn rewrite(&mut self, state: &mut State, encoded: &Bytes) -> Result<Dropped, ReplayError> {
+    fn rewrite(
+        &mut self,
+        state: &mut LogState,
+        encoded: &Bytes,
+    ) -> Result<DroppedSegments, ReplayError> {
         let image = decode_segment(encoded).ok_or(ReplayError::Undecodable)?;
-        let new = segment_of(&image, state.key, self.engine);
+        let new = open_segment(&image, state.key, self.engine);
         let dropped = state.rewrite(&new).ok_or(ReplayError::UnknownSegments)?;
         self.short.extend(short_file(state.key, &new));
         Ok(dropped)
@@ -325,33 +332,37 @@ impl<'a> Replay<'a> {
     fn drain(&self) {
         let engine = self.engine;
         while engine.budget.is_copy_urgent() {
-            if !self.workers.copier.lock().step(engine).moved() {
+            if !self.workers.copier.lock().step(engine).made_progress() {
                 return;
             }
         }
     }
 }
 
-fn check_follows(state: &State, row: &Row) -> Result<(), ReplayError> {
-    let is_next = state.last.is_none_or(|last| last.index + 1 == row.index);
-    if is_next && (row.kind != Kind::Data || row.base_offset == state.end_offset) {
+fn check_follows(state: &LogState, index_entry: &IndexEntry) -> Result<(), ReplayError> {
+    let is_next = state
+        .last
+        .is_none_or(|last| last.index + 1 == index_entry.index);
+    if is_next
+        && (index_entry.kind != LogEntryKind::Data || index_entry.base_offset == state.end_offset)
+    {
         return Ok(());
     }
     Err(ReplayError::Gap {
-        index: row.index,
-        offset: row.base_offset,
+        index: index_entry.index,
+        offset: index_entry.base_offset,
         last: state.last,
         end_offset: state.end_offset,
     })
 }
 
 fn install_snapshot(
-    state: &mut State,
+    state: &mut LogState,
     upto: EntryId,
     next_offset: i64,
     snapshot: Bytes,
     replaces: Option<bool>,
-) -> Result<Dropped, ReadError> {
+) -> Result<DroppedSegments, ReadError> {
     if replaces.map_or_else(|| state.replaced_by(upto), Ok)? {
         return Ok(state.replace(upto, snapshot, next_offset, Base::default()));
     }

@@ -3,27 +3,27 @@
 use crate::LogKey;
 use crate::error::{Damage, ReadError};
 use crate::log::inner::Logs;
-use crate::log::state::{Segment, State};
+use crate::log::state::{LogState, Segment};
 
 /// A segment that is shorter than what the checkpoint, or an operation, knows to be in it.
-pub(crate) struct Short {
+pub(crate) struct ShortSegment {
     pub key: LogKey,
     pub segment: u64,
     pub damage: Damage,
 }
 
-pub(super) fn short_files(state: &State) -> Vec<Short> {
+pub(super) fn short_files(state: &LogState) -> Vec<ShortSegment> {
     let segments = state.all_segments();
     segments.filter_map(|s| short_file(state.key, s)).collect()
 }
 
-pub(super) fn short_file(key: LogKey, segment: &Segment) -> Option<Short> {
-    let (rows, bytes) = segment.file.inherited();
-    match segment.file.check_lengths(rows, bytes) {
+pub(super) fn short_file(key: LogKey, segment: &Segment) -> Option<ShortSegment> {
+    let (entry_count, bytes) = segment.file.inherited();
+    match segment.file.check_lengths(entry_count, bytes) {
         Err(ReadError::Damaged(damage)) => {
             // Either replay drops the segment, or its log is fenced: nothing more is written to it.
-            segment.file.drop_files_later();
-            Some(Short {
+            segment.file.mark_dropped();
+            Some(ShortSegment {
                 key,
                 segment: segment.file.id,
                 damage,
@@ -35,8 +35,8 @@ pub(super) fn short_file(key: LogKey, segment: &Segment) -> Option<Short> {
 
 /// Fences the logs that still have such a segment. If replay dropped the segment, its files may be
 /// legitimately missing.
-pub(super) fn fence_short(logs: &Logs, short: &[Short]) {
-    for Short {
+pub(super) fn fence_short(logs: &Logs, short: &[ShortSegment]) {
+    for ShortSegment {
         key,
         segment,
         damage,

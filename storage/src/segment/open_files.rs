@@ -65,10 +65,10 @@ impl OpenFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::segment::ledger::Row;
-    use crate::segment::{Copy, Origin};
+    use crate::segment::index_format::IndexEntry;
+    use crate::segment::{PendingCopy, SegmentOrigin};
     use crate::vfs::SimFs;
-    use crate::{Kind, LogKey};
+    use crate::{LogEntryKind, LogKey};
     use bytes::Bytes;
     use std::io;
     use std::path::Path;
@@ -79,8 +79,8 @@ mod tests {
         partition: 0,
     };
 
-    fn copy(segment: &Arc<SegmentFile>, index: u64) -> Copy {
-        let row = Row {
+    fn copy(segment: &Arc<SegmentFile>, index: u64) -> PendingCopy {
+        let index_entry = IndexEntry {
             index,
             term: 1,
             base_offset: index as i64,
@@ -88,12 +88,12 @@ mod tests {
             position: 0,
             length: 0,
             records: 0,
-            kind: Kind::Control(1),
+            kind: LogEntryKind::Control(1),
             payload_crc: 0,
         };
-        Copy {
+        PendingCopy {
             segment: segment.clone(),
-            row,
+            index_entry,
             head: Bytes::new(),
             body: Bytes::new(),
         }
@@ -102,11 +102,11 @@ mod tests {
     /// A checkpoint syncs segments while others are opened, and the limit closes some.
     #[test]
     fn no_segment_is_closed_between_a_write_and_its_sync() {
-        let origin = Origin {
+        let origin = SegmentOrigin {
             id: 1,
             base_offset: 0,
             base_index: 0,
-            rows: 0,
+            entry_count: 0,
             bytes: 0,
         };
         let (fs, open_files) = (Arc::new(SimFs::new(1)), Arc::new(OpenFiles::new(10, false)));

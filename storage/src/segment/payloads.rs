@@ -3,7 +3,7 @@
 
 use super::{SegmentFile, damage};
 use crate::error::ReadError;
-use crate::segment::ledger::Row;
+use crate::segment::index_format::IndexEntry;
 use crate::vfs::Mapped;
 use std::ops::Range;
 use std::path::Path;
@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The readahead of a sequential reader.
-pub(super) const AHEAD_BYTES: usize = 128 << 10;
+pub(super) const READAHEAD_BYTES: usize = 128 << 10;
 
 /// Loads a range of a file's map, which must precede any access to it. Blocks on the disk.
 pub(crate) fn load(path: &Path, map: &Mapped, range: Range<usize>) -> Result<(), ReadError> {
     let position = range.start as u64;
-    map.load(range).map_err(|_| lost(path, position))
+    map.load(range).map_err(|_| read_failure(path, position))
 }
 
-pub(super) fn lost(path: &Path, position: u64) -> ReadError {
+pub(super) fn read_failure(path: &Path, position: u64) -> ReadError {
     let what = "the disk cannot read what was written from here on";
     damage(path, position, what).into()
 }
@@ -27,7 +27,7 @@ pub(super) fn lost(path: &Path, position: u64) -> ReadError {
 impl SegmentFile {
     /// Whether any of these payloads is from before this start and has not been verified since.
     pub fn is_unchecked(&self, ordinals: &Range<u64>) -> bool {
-        let unchecked = self.unchecked_rows.load(Ordering::Acquire);
+        let unchecked = self.unchecked_entries.load(Ordering::Acquire);
         if ordinals.start >= unchecked {
             return false;
         }
@@ -50,15 +50,15 @@ impl SegmentFile {
     ) -> Result<(), ReadError> {
         let end = ordinals
             .end
-            .min(self.unchecked_rows.load(Ordering::Acquire));
-        let ledger = self.ledger(end)?;
+            .min(self.unchecked_entries.load(Ordering::Acquire));
+        let segment_index = self.index(end)?;
         for ordinal in ordinals.start..end {
             if is_set(&self.checked.lock(), ordinal) {
                 continue;
             }
-            let row = ledger.row(ordinal)?;
-            let log = self.log(row.end_position())?;
-            self.check_payload(&row, &log, &mut loaded)?;
+            let index_entry = segment_index.entry(ordinal)?;
+            let log = self.log(index_entry.end_position())?;
+            self.check_payload(&index_entry, &log, &mut loaded)?;
             set(&mut self.checked.lock(), ordinal);
         }
         Ok(())
@@ -68,27 +68,27 @@ impl SegmentFile {
     /// the `.log`, and starts at 0. Blocks on the disk.
     pub fn check_payload(
         &self,
-        row: &Row,
+        index_entry: &IndexEntry,
         log: &Mapped,
         loaded: &mut usize,
     ) -> Result<(), ReadError> {
-        let range = row.position as usize..row.end_position() as usize;
+        let range = index_entry.position as usize..index_entry.end_position() as usize;
         if range.end > *loaded {
-            let to = log.len().min(range.end.saturating_add(AHEAD_BYTES));
+            let to = log.len().min(range.end.saturating_add(READAHEAD_BYTES));
             load(&self.log_path, log, range.start.min(to)..to)?;
             *loaded = to;
         }
-        let sound = log
-            .get(range)
-            .is_some_and(|bytes| row.length == 0 || crc32fast::hash(bytes) == row.payload_crc);
-        if sound {
+        let is_valid = log.get(range).is_some_and(|bytes| {
+            index_entry.length == 0 || crc32fast::hash(bytes) == index_entry.payload_crc
+        });
+        if is_valid {
             Ok(())
         } else {
             let what = format!(
                 "entry {} (offset {}) does not match its checksum",
-                row.index, row.base_offset
+                index_entry.index, index_entry.base_offset
             );
-            Err(damage(&self.log_path, row.position, &what).into())
+            Err(damage(&self.log_path, index_entry.position, &what).into())
         }
     }
 }
@@ -108,11 +108,11 @@ fn set(bits: &mut Vec<u64>, at: u64) {
 
 #[cfg(test)]
 mod tests {
-    use crate::error::FilesError;
+    use crate::error::FileTransferError;
     use crate::vfs::RealFs;
     use crate::{
-        Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions, Part, Pump, ReadError,
-        Want,
+        Disk, DiskOptions, Entry, EntryId, Log, LogEntryKind, LogKey, LogOptions, Pump, ReadError,
+        SegmentPart, TransferPosition,
     };
     use std::fs::File;
     use std::path::Path;
@@ -133,7 +133,7 @@ mod tests {
         let log = disk.open_log(key, LogOptions::default()).unwrap();
         let entry = |index| Entry {
             id: EntryId { term: 1, index },
-            kind: Kind::Data,
+            kind: LogEntryKind::Data,
             base_offset: index as i64,
             records: 1,
             max_timestamp: 1,
@@ -144,35 +144,35 @@ mod tests {
         log.append(entries, Box::new(|_| {})).unwrap();
         log.roll();
         while disk.pump() {}
-        in_order(&log).unwrap();
+        read_by_index(&log).unwrap();
         log
     }
 
-    fn in_order(log: &Log) -> Result<(), ReadError> {
+    fn read_by_index(log: &Log) -> Result<(), ReadError> {
         log.entries(0, ENTRIES, usize::MAX).map(drop)
     }
 
-    fn for_a_fetch(log: &Log) -> Result<(), ReadError> {
+    fn read_by_offset(log: &Log) -> Result<(), ReadError> {
         log.read(0, ENTRIES as i64, usize::MAX, true)?.warm()
     }
 
     /// As compaction and scrubbing do.
-    fn below_the_log(log: &Log) -> Result<(), ReadError> {
+    fn read_base(log: &Log) -> Result<(), ReadError> {
         let base = log.base_segments();
         base[0].entries()?.try_for_each(|entry| entry.map(drop))
     }
 
-    fn for_another_disk(log: &Log) -> Result<(), ReadError> {
+    fn read_for_transfer(log: &Log) -> Result<(), ReadError> {
         let files = log.outgoing(LAST, ENTRIES as i64).unwrap().unwrap();
-        for part in [Part::Ledger, Part::Log] {
-            let want = Want {
+        for part in [SegmentPart::Index, SegmentPart::Log] {
+            let at = TransferPosition {
                 segment: 0,
                 part,
                 position: 0,
             };
-            match files.piece(want, usize::MAX) {
+            match files.read_chunk(at, usize::MAX) {
                 Ok(_) => {}
-                Err(FilesError::Read(error)) => return Err(error),
+                Err(FileTransferError::Read(error)) => return Err(error),
                 Err(other) => panic!("{other}"),
             }
         }
@@ -190,15 +190,15 @@ mod tests {
     }
 
     #[test]
-    fn what_the_disk_does_not_give_fences_its_log_and_ends_nothing_else() {
+    fn an_unreadable_segment_fences_only_its_own_log() {
         type Read = fn(&Log) -> Result<(), ReadError>;
         let ways: [(Read, &str, bool); 6] = [
-            (in_order, "log", false),
-            (for_a_fetch, "log", false),
-            (for_another_disk, "log", false),
-            (in_order, "idx", false),
-            (below_the_log, "log", true),
-            (below_the_log, "idx", true),
+            (read_by_index, "log", false),
+            (read_by_offset, "log", false),
+            (read_for_transfer, "log", false),
+            (read_by_index, "idx", false),
+            (read_base, "log", true),
+            (read_base, "idx", true),
         ];
         let dir = tempfile::tempdir().unwrap();
         let options = DiskOptions {
@@ -213,7 +213,7 @@ mod tests {
             if is_below {
                 log.set_floor(0);
                 log.purge_to(LAST, Box::new(|_| {})).unwrap();
-                below_the_log(&log).unwrap();
+                read_base(&log).unwrap();
             }
             empty(dir.path(), &log, extension);
             let when = format!("way {partition}");
@@ -221,8 +221,8 @@ mod tests {
             assert!(error.to_string().contains("cannot read"), "{when}: {error}");
             assert!(log.fenced().is_some(), "{when}");
         }
-        in_order(&whole).unwrap();
-        for_a_fetch(&whole).unwrap();
+        read_by_index(&whole).unwrap();
+        read_by_offset(&whole).unwrap();
         assert_eq!(disk.space().poisoned, None);
     }
 }

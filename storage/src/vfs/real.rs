@@ -1,7 +1,7 @@
 //! The operating system's file system.
 
-use super::{FileSystemSync, Mapped, Open, Vfs, VfsFile, is_shortage};
-use crate::mmap::{begin_sync, try_lease};
+use super::{FileSystemSync, Mapped, OpenFlags, Vfs, VfsFile, is_shortage};
+use crate::mmap::{start_writeback, try_lease};
 use rustix::fs::{
     Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, fstatfs, statvfs,
     syncfs,
@@ -33,7 +33,7 @@ struct RealFile(File);
 
 /// Where no space was reserved, a sync may find none. The written data may be lost then, and the
 /// next sync would succeed: the error must not look like a shortage, after which callers try again.
-fn of_sync(error: io::Error) -> io::Error {
+fn sync_error(error: io::Error) -> io::Error {
     io::Error::other(format!("a sync failed: {error}"))
 }
 
@@ -44,15 +44,15 @@ fn is_unsupported(error: &io::Error) -> bool {
     error.is_some_and(|error| known.contains(&error))
 }
 
-fn open(path: &Path, how: Open) -> io::Result<File> {
+fn open(path: &Path, open_flags: OpenFlags) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options
-        .read(how.read)
-        .write(how.write)
-        .create(how.create)
-        .create_new(how.create_new)
-        .truncate(how.truncate);
-    if how.direct {
+        .read(open_flags.read)
+        .write(open_flags.write)
+        .create(open_flags.create)
+        .create_new(open_flags.create_new)
+        .truncate(open_flags.truncate);
+    if open_flags.direct {
         options.custom_flags((OFlags::DIRECT | DSYNC).bits() as i32);
     }
     options.open(path)
@@ -73,10 +73,10 @@ fn syncfs_reports_errors(kernel_release: &str) -> bool {
 
 impl FileSystemSync for RealFile {
     fn sync(&self) -> io::Result<()> {
-        syncfs(&self.0).map_err(|error| of_sync(error.into()))?;
+        syncfs(&self.0).map_err(|error| sync_error(error.into()))?;
         // Without a journal, `syncfs` writes ext4's last metadata after the cache flush. It also succeeds on a file system
         // that an error has made read-only.
-        self.0.sync_all().map_err(of_sync)
+        self.0.sync_all().map_err(sync_error)
     }
 }
 
@@ -90,8 +90,8 @@ impl Drop for FileLock {
 }
 
 impl Vfs for RealFs {
-    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn VfsFile>> {
-        Ok(Arc::new(RealFile(open(path, how)?)))
+    fn open(&self, path: &Path, open_flags: OpenFlags) -> io::Result<Arc<dyn VfsFile>> {
+        Ok(Arc::new(RealFile(open(path, open_flags)?)))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -99,7 +99,7 @@ impl Vfs for RealFs {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all().map_err(of_sync)
+        File::open(path)?.sync_all().map_err(sync_error)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -194,16 +194,16 @@ impl RealFile {
     /// A synced write fails either before it begins, or in its sync, which also reports errors of
     /// earlier writes. It can have failed before it began only if the file still ends at or before
     /// `pos`.
-    fn of_synced_write(&self, error: io::Error, pos: u64) -> io::Error {
+    fn synced_write_error(&self, error: io::Error, pos: u64) -> io::Error {
         let is_before = || self.len().is_ok_and(|len| len <= pos);
         match error.kind() {
             io::ErrorKind::Unsupported => error,
             _ if is_shortage(&error) && is_before() => error,
-            _ => of_sync(error),
+            _ => sync_error(error),
         }
     }
 
-    fn write_pieces(
+    fn write_vectored_at(
         &self,
         bufs: &[IoSlice<'_>],
         mut pos: u64,
@@ -222,7 +222,7 @@ impl RealFile {
             let written = match pwritev2(&self.0, &left[..pieces], pos, flags) {
                 Err(rustix::io::Errno::INTR) => continue,
                 Err(e) if flags.contains(ReadWriteFlags::DSYNC) => {
-                    return Err(self.of_synced_write(e.into(), pos));
+                    return Err(self.synced_write_error(e.into(), pos));
                 }
                 other => other?,
             };
@@ -246,22 +246,22 @@ impl VfsFile for RealFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], pos: u64) -> io::Result<()> {
-        self.write_pieces(bufs, pos, ReadWriteFlags::empty())
+        self.write_vectored_at(bufs, pos, ReadWriteFlags::empty())
     }
 
     fn write_synced_at(&self, bufs: &[IoSlice<'_>], pos: u64) -> io::Result<()> {
-        self.write_pieces(bufs, pos, ReadWriteFlags::DSYNC)
+        self.write_vectored_at(bufs, pos, ReadWriteFlags::DSYNC)
     }
 
     fn write_aligned_at(&self, buf: &[u8], pos: u64) -> io::Result<()> {
         self.0.write_all_at(buf, pos)
     }
 
-    fn begin_sync(&self, range: Range<u64>) -> io::Result<()> {
-        match begin_sync(&self.0, &range) {
+    fn start_writeback(&self, range: Range<u64>) -> io::Result<()> {
+        match start_writeback(&self.0, &range) {
             // Some file systems, and some sandboxes, do not have it.
             Err(e) if is_unsupported(&e) => Ok(()),
-            other => other.map_err(of_sync),
+            other => other.map_err(sync_error),
         }
     }
 
@@ -273,7 +273,7 @@ impl VfsFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data().map_err(of_sync)
+        self.0.sync_data().map_err(sync_error)
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
@@ -313,26 +313,26 @@ mod tests {
         // Next to the test binary, because the temporary directory may refuse direct writes.
         let program = std::env::current_exe().unwrap();
         let dir = tempfile::tempdir_in(program.parent().unwrap()).unwrap();
-        let how = Open {
+        let open_flags = OpenFlags {
             write: true,
             create: true,
             direct: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
-        let flags = fcntl_getfl(open(&dir.path().join("file"), how).unwrap()).unwrap();
+        let flags = fcntl_getfl(open(&dir.path().join("file"), open_flags).unwrap()).unwrap();
         let set = GENERIC.map(|bit| flags.bits() & bit != 0);
         assert_eq!(set, [true, false], "{flags:?}");
         assert!(flags.contains(OFlags::DIRECT));
     }
 
     #[test]
-    fn a_sync_is_begun_of_a_file_and_an_error_is_final() {
+    fn an_error_in_starting_writeback_is_final() {
         let file = RealFile(tempfile::tempfile().unwrap());
         file.write_all_at(&[IoSlice::new(&[7; 10_000])], 0).unwrap();
-        file.begin_sync(0..8_192).unwrap();
+        file.start_writeback(0..8_192).unwrap();
         let (reader, _writer) = std::io::pipe().unwrap();
         let pipe = RealFile(File::from(std::os::fd::OwnedFd::from(reader)));
-        let error = pipe.begin_sync(0..1).unwrap_err();
+        let error = pipe.start_writeback(0..1).unwrap_err();
         assert!(error.to_string().starts_with("a sync failed"), "{error}");
         assert!(!is_shortage(&error));
     }
@@ -343,7 +343,7 @@ mod tests {
         let file = RealFile(tempfile::tempfile().unwrap());
         file.write_synced_at(&[IoSlice::new(&[7; 10_000])], 0)
             .unwrap();
-        let fails = |code, pos| file.of_synced_write(io::Error::from_raw_os_error(code), pos);
+        let fails = |code, pos| file.synced_write_error(io::Error::from_raw_os_error(code), pos);
         assert!(is_shortage(&fails(NO_SPACE, 10_000)), "the end is there");
         assert!(!is_shortage(&fails(NO_SPACE, 9_000)), "it has gone on");
         let unsupported = fails(rustix::io::Errno::OPNOTSUPP.raw_os_error(), 0);
@@ -412,8 +412,8 @@ mod tests {
         let error = io::Error::from_raw_os_error(NO_SPACE);
         assert!(is_shortage(&error));
         let why = error.to_string();
-        let of_sync = of_sync(error);
-        assert!(!is_shortage(&of_sync));
-        assert!(of_sync.to_string().contains(&why), "{of_sync}");
+        let converted = sync_error(error);
+        assert!(!is_shortage(&converted));
+        assert!(converted.to_string().contains(&why), "{converted}");
     }
 }

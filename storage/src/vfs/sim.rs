@@ -7,9 +7,9 @@
 //! point after the last `sync_dir` of their directory. Directories themselves are durable at once.
 
 mod file;
-mod room;
+mod space;
 
-use super::{FileSystemSync, Open, Vfs, VfsFile};
+use super::{FileSystemSync, OpenFlags, Vfs, VfsFile};
 use file::SimFile;
 use parking_lot::{Mutex, MutexGuard};
 use std::any::Any;
@@ -40,7 +40,7 @@ pub enum Fault {
     Descriptors(bool),
     /// Whether a write that a power cut interrupts may corrupt the block in which it begins. The
     /// WAL is unaffected, because each of its writes has blocks of its own.
-    RuinedBlocks(bool),
+    TornBlocks(bool),
     /// Whether files can only be synced as a whole.
     WholeSyncs(bool),
 }
@@ -52,7 +52,7 @@ struct Inode {
     /// Space taken, where that is more than the file's length.
     reserved: usize,
     /// Writes and changes of length since the last sync.
-    pending: Vec<Pending>,
+    pending: Vec<PendingChange>,
     /// Each open file holds a clone.
     openers: Arc<()>,
 }
@@ -61,32 +61,32 @@ impl Inode {
     fn flush(&mut self) {
         for change in std::mem::take(&mut self.pending) {
             match change {
-                Pending::Write { pos, bytes } => put(&mut self.durable, pos, &bytes),
-                Pending::Len(len) => resize(&mut self.durable, len),
+                PendingChange::Write { pos, bytes } => put(&mut self.durable, pos, &bytes),
+                PendingChange::Len(len) => resize(&mut self.durable, len),
             }
         }
     }
 }
 
 #[derive(Debug)]
-enum Pending {
+enum PendingChange {
     Write { pos: usize, bytes: Vec<u8> },
     Len(usize),
 }
 
 #[derive(Debug, Clone)]
-enum Change {
+enum DirectoryChange {
     Link { path: PathBuf, inode: u64 },
     Unlink { path: PathBuf },
     Rename { from: PathBuf, to: PathBuf },
 }
 
 #[derive(Debug, Default)]
-struct Disk {
+struct SimDisk {
     inodes: BTreeMap<u64, Inode>,
     names: BTreeMap<PathBuf, u64>,
     durable_names: BTreeMap<PathBuf, u64>,
-    changes: Vec<Change>,
+    changes: Vec<DirectoryChange>,
     dirs: BTreeSet<PathBuf>,
     locks: BTreeSet<PathBuf>,
     next_inode: u64,
@@ -99,8 +99,8 @@ struct Disk {
     power_at: Option<u64>,
     sync_error_at: Option<u64>,
     space: Option<u64>,
-    descriptors_gone: bool,
-    ruins_blocks: bool,
+    lacks_descriptors: bool,
+    tears_blocks: bool,
     syncs_whole_files: bool,
     reserves_nothing: bool,
     counts: IoCounts,
@@ -119,13 +119,13 @@ pub(crate) struct IoCounts {
 /// The simulated file system. Clones share the disk.
 #[derive(Debug, Clone)]
 pub struct SimFs {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<SimDisk>>,
     /// The only boot in which this handle works; `None`: it works across reboots.
     process: Option<u64>,
 }
 
 struct Lock {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<SimDisk>>,
     path: PathBuf,
     boot: u64,
 }
@@ -145,9 +145,9 @@ fn power_is_off() -> io::Error {
 
 impl SimFs {
     pub fn new(seed: u64) -> Self {
-        let disk = Disk {
+        let disk = SimDisk {
             random: seed.wrapping_mul(2).wrapping_add(1),
-            ..Disk::default()
+            ..SimDisk::default()
         };
         Self {
             disk: Arc::new(Mutex::new(disk)),
@@ -165,7 +165,7 @@ impl SimFs {
         }
     }
 
-    fn of_process(&self) -> io::Result<MutexGuard<'_, Disk>> {
+    fn lock_for_process(&self) -> io::Result<MutexGuard<'_, SimDisk>> {
         let disk = self.disk.lock();
         match self.process.is_none_or(|boot| boot == disk.boot) {
             true => Ok(disk),
@@ -179,8 +179,8 @@ impl SimFs {
             Fault::PowerAfter(n) => disk.power_at = Some(disk.operations + n),
             Fault::SyncErrorOnce(n) => disk.sync_error_at = Some(disk.syncs + n),
             Fault::Space(bytes) => disk.space = Some(bytes),
-            Fault::Descriptors(gone) => disk.descriptors_gone = gone,
-            Fault::RuinedBlocks(may) => disk.ruins_blocks = may,
+            Fault::Descriptors(exhausted) => disk.lacks_descriptors = exhausted,
+            Fault::TornBlocks(may) => disk.tears_blocks = may,
             Fault::WholeSyncs(only) => disk.syncs_whole_files = only,
         }
     }
@@ -264,7 +264,7 @@ impl SimFs {
     }
 }
 
-impl Disk {
+impl SimDisk {
     /// xorshift64*: enough to pick sectors, and the same everywhere.
     fn random(&mut self) -> u64 {
         self.random ^= self.random >> 12;
@@ -273,7 +273,7 @@ impl Disk {
         self.random.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    fn coin(&mut self) -> bool {
+    fn random_bool(&mut self) -> bool {
         self.random() & (1 << 40) != 0
     }
 
@@ -289,15 +289,15 @@ impl Disk {
     }
 
     /// Whether anything can be opened now.
-    fn descriptor(&self) -> io::Result<()> {
-        match (self.off, self.descriptors_gone) {
+    fn check_descriptor(&self) -> io::Result<()> {
+        match (self.off, self.lacks_descriptors) {
             (true, _) => Err(power_is_off()),
             (false, true) => Err(io::Error::from_raw_os_error(EMFILE)),
             (false, false) => Ok(()),
         }
     }
 
-    fn alive(&self, boot: u64) -> io::Result<()> {
+    fn check_alive(&self, boot: u64) -> io::Result<()> {
         if self.off || boot != self.boot {
             Err(power_is_off())
         } else {
@@ -306,14 +306,14 @@ impl Disk {
     }
 
     fn write(&mut self, inode: u64, pos: usize, bytes: &[u8], durable: bool) -> io::Result<()> {
-        self.room_for(inode, pos + bytes.len())?;
+        self.check_space(inode, pos + bytes.len())?;
         let cut = self.operation()?;
         self.syncs += u64::from(durable);
         self.counts.buffered_writes += usize::from(!durable);
         self.counts.written_bytes += bytes.len();
         let fails = durable && !cut && self.sync_error_at == Some(self.syncs);
         let keep: Vec<bool> = sectors(pos, bytes.len())
-            .map(|_| (cut || fails) && self.coin())
+            .map(|_| (cut || fails) && self.random_bool())
             .collect();
         let Some(file) = self.inodes.get_mut(&inode) else {
             return Err(io::ErrorKind::NotFound.into());
@@ -321,7 +321,7 @@ impl Disk {
         put(&mut file.live, pos, bytes);
         match (cut || fails, durable) {
             (false, true) => put(&mut file.durable, pos, bytes),
-            (false, false) => file.pending.push(Pending::Write {
+            (false, false) => file.pending.push(PendingChange::Write {
                 pos,
                 bytes: bytes.to_vec(),
             }),
@@ -348,26 +348,26 @@ impl Disk {
         if let Some(file) = self.inodes.get_mut(&inode) {
             let (lengths, writes) = std::mem::take(&mut file.pending)
                 .into_iter()
-                .partition::<Vec<_>, _>(|change| matches!(change, Pending::Len(_)));
+                .partition::<Vec<_>, _>(|change| matches!(change, PendingChange::Len(_)));
             file.pending = writes;
             for change in lengths {
-                if let Pending::Len(len) = change {
+                if let PendingChange::Len(len) = change {
                     resize(&mut file.durable, len);
                 }
             }
         }
         let written = self.write(inode, pos, bytes, true);
         if written.is_err()
-            && self.ruins()
+            && self.tears_block()
             && let Some(file) = self.inodes.get_mut(&inode)
         {
-            ruin_block(&mut file.durable, pos);
+            tear_block(&mut file.durable, pos);
         }
         written
     }
 
-    fn ruins(&mut self) -> bool {
-        self.ruins_blocks && self.coin()
+    fn tears_block(&mut self) -> bool {
+        self.tears_blocks && self.random_bool()
     }
 
     fn sync(&mut self, inode: u64) -> io::Result<()> {
@@ -400,7 +400,7 @@ impl Disk {
         let fails = self.sync_error_at == Some(self.syncs);
         let mut inodes = std::mem::take(&mut self.inodes);
         for file in inodes.values_mut() {
-            if fails && self.coin() {
+            if fails && self.random_bool() {
                 file.pending.clear();
             }
             file.flush();
@@ -416,8 +416,8 @@ impl Disk {
 
     fn set_len(&mut self, inode: u64, len: usize, shrink: bool) -> io::Result<()> {
         match shrink {
-            true => self.room_for(inode, len)?,
-            false => self.take_room(inode, len)?,
+            true => self.check_space(inode, len)?,
+            false => self.allocate_space(inode, len)?,
         }
         let cut = self.operation()?;
         let Some(file) = self.inodes.get_mut(&inode) else {
@@ -428,12 +428,12 @@ impl Disk {
         }
         if len > file.live.len() || shrink {
             resize(&mut file.live, len);
-            file.pending.push(Pending::Len(len));
+            file.pending.push(PendingChange::Len(len));
         }
         if cut { Err(power_is_off()) } else { Ok(()) }
     }
 
-    fn change(&mut self, change: Change) -> io::Result<()> {
+    fn change(&mut self, change: DirectoryChange) -> io::Result<()> {
         let cut = self.operation()?;
         apply(&mut self.names, &change);
         self.changes.push(change);
@@ -451,14 +451,17 @@ impl Disk {
         // Renames of the folder itself and of its parents become durable too, before what is in a
         // new folder of that name.
         let above = |p: &Path| dir.starts_with(p);
-        let (synced, rest): (Vec<Change>, Vec<Change>) = std::mem::take(&mut self.changes)
-            .into_iter()
-            .partition(|c| match c {
-                Change::Link { path, .. } | Change::Unlink { path } => inside(path),
-                Change::Rename { from, to } => {
-                    inside(from) || inside(to) || above(from) || above(to)
-                }
-            });
+        let (synced, rest): (Vec<DirectoryChange>, Vec<DirectoryChange>) =
+            std::mem::take(&mut self.changes)
+                .into_iter()
+                .partition(|c| match c {
+                    DirectoryChange::Link { path, .. } | DirectoryChange::Unlink { path } => {
+                        inside(path)
+                    }
+                    DirectoryChange::Rename { from, to } => {
+                        inside(from) || inside(to) || above(from) || above(to)
+                    }
+                });
         synced
             .iter()
             .for_each(|c| apply(&mut self.durable_names, c));
@@ -468,12 +471,12 @@ impl Disk {
 
     fn reboot(&mut self) {
         let changes = std::mem::take(&mut self.changes);
-        let survive = if changes.is_empty() {
+        let persist_randomly = if changes.is_empty() {
             0
         } else {
             self.random() as usize % (changes.len() + 1)
         };
-        changes[..survive]
+        changes[..persist_randomly]
             .iter()
             .for_each(|c| apply(&mut self.durable_names, c));
         self.names = self.durable_names.clone();
@@ -483,31 +486,31 @@ impl Disk {
                 continue;
             };
             for change in std::mem::take(&mut file.pending) {
-                self.survive(&mut file.durable, change);
+                self.persist_randomly(&mut file.durable, change);
             }
             file.live.clone_from(&file.durable);
             self.inodes.insert(id, file);
         }
         self.locks.clear();
         (self.power_at, self.sync_error_at, self.off) = (None, None, false);
-        self.descriptors_gone = false;
+        self.lacks_descriptors = false;
         self.has_writeback_error = false;
         self.boot += 1;
     }
 
-    fn survive(&mut self, durable: &mut Vec<u8>, change: Pending) {
+    fn persist_randomly(&mut self, durable: &mut Vec<u8>, change: PendingChange) {
         match change {
-            Pending::Len(len) => {
-                if self.coin() {
+            PendingChange::Len(len) => {
+                if self.random_bool() {
                     durable.resize(len, 0);
                 }
             }
-            Pending::Write { pos, bytes } => {
-                if self.ruins() {
-                    ruin_block(durable, pos);
+            PendingChange::Write { pos, bytes } => {
+                if self.tears_block() {
+                    tear_block(durable, pos);
                 }
                 for s in sectors(pos, bytes.len()) {
-                    if self.coin() {
+                    if self.random_bool() {
                         put(durable, pos + s.start, &bytes[s]);
                     }
                 }
@@ -516,15 +519,15 @@ impl Disk {
     }
 }
 
-fn apply(names: &mut BTreeMap<PathBuf, u64>, change: &Change) {
+fn apply(names: &mut BTreeMap<PathBuf, u64>, change: &DirectoryChange) {
     match change {
-        Change::Link { path, inode } => {
+        DirectoryChange::Link { path, inode } => {
             names.insert(path.clone(), *inode);
         }
-        Change::Unlink { path } => {
+        DirectoryChange::Unlink { path } => {
             names.remove(path);
         }
-        Change::Rename { from, to } => {
+        DirectoryChange::Rename { from, to } => {
             // A directory takes everything below it along.
             let moved: Vec<(PathBuf, u64)> = names
                 .iter()
@@ -561,7 +564,7 @@ fn put(image: &mut Vec<u8>, pos: usize, bytes: &[u8]) {
 }
 
 /// Corrupts the bytes that precede `pos` in its block.
-fn ruin_block(image: &mut [u8], pos: usize) {
+fn tear_block(image: &mut [u8], pos: usize) {
     let before = pos - pos % BLOCK_BYTES..pos.min(image.len());
     if let Some(bytes) = image.get_mut(before) {
         bytes.fill(0xbd);
@@ -584,25 +587,25 @@ fn sectors(pos: usize, len: usize) -> impl Iterator<Item = std::ops::Range<usize
 
 impl FileSystemSync for SimFs {
     fn sync(&self) -> io::Result<()> {
-        self.of_process()?.sync_file_system()
+        self.lock_for_process()?.sync_file_system()
     }
 }
 
 impl Vfs for SimFs {
-    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn VfsFile>> {
-        let mut disk = self.of_process()?;
-        disk.descriptor()?;
+    fn open(&self, path: &Path, flags: OpenFlags) -> io::Result<Arc<dyn VfsFile>> {
+        let mut disk = self.lock_for_process()?;
+        disk.check_descriptor()?;
         let inode = match disk.names.get(path).copied() {
-            Some(_) if how.create_new => return Err(io::ErrorKind::AlreadyExists.into()),
+            Some(_) if flags.create_new => return Err(io::ErrorKind::AlreadyExists.into()),
             Some(inode) => inode,
-            None if how.create || how.create_new => {
+            None if flags.create || flags.create_new => {
                 if !path.parent().is_some_and(|p| disk.dirs.contains(p)) {
                     return Err(io::ErrorKind::NotFound.into());
                 }
                 disk.next_inode += 1;
                 let inode = disk.next_inode;
                 disk.inodes.insert(inode, Inode::default());
-                disk.change(Change::Link {
+                disk.change(DirectoryChange::Link {
                     path: path.to_owned(),
                     inode,
                 })?;
@@ -610,20 +613,20 @@ impl Vfs for SimFs {
             }
             None => return Err(io::ErrorKind::NotFound.into()),
         };
-        if how.truncate {
+        if flags.truncate {
             disk.set_len(inode, 0, true)?;
         }
         Ok(Arc::new(SimFile {
             disk: self.disk.clone(),
             inode,
             boot: disk.boot,
-            direct: how.direct,
+            direct: flags.direct,
             _opener: disk.inodes.get(&inode).map(|file| file.openers.clone()),
         }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.of_process()?;
+        let mut disk = self.lock_for_process()?;
         if disk.off {
             return Err(power_is_off());
         }
@@ -636,8 +639,8 @@ impl Vfs for SimFs {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.of_process()?;
-        disk.descriptor()?;
+        let mut disk = self.lock_for_process()?;
+        disk.check_descriptor()?;
         if !disk.dirs.contains(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -645,7 +648,7 @@ impl Vfs for SimFs {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut disk = self.of_process()?;
+        let mut disk = self.lock_for_process()?;
         let is_dir = disk.dirs.contains(from);
         if !is_dir && !disk.names.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
@@ -670,24 +673,24 @@ impl Vfs for SimFs {
                 });
             }
         }
-        disk.change(Change::Rename {
+        disk.change(DirectoryChange::Rename {
             from: from.to_owned(),
             to: to.to_owned(),
         })
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.of_process()?;
+        let mut disk = self.lock_for_process()?;
         if !disk.names.contains_key(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        disk.change(Change::Unlink {
+        disk.change(DirectoryChange::Unlink {
             path: path.to_owned(),
         })
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut disk = self.of_process()?;
+        let mut disk = self.lock_for_process()?;
         let inside: Vec<PathBuf> = disk
             .names
             .keys()
@@ -695,15 +698,15 @@ impl Vfs for SimFs {
             .cloned()
             .collect();
         for path in inside {
-            disk.change(Change::Unlink { path })?;
+            disk.change(DirectoryChange::Unlink { path })?;
         }
         disk.dirs.retain(|d| !d.starts_with(path));
         Ok(())
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        let disk = self.of_process()?;
-        disk.descriptor()?;
+        let disk = self.lock_for_process()?;
+        disk.check_descriptor()?;
         if !disk.dirs.contains(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -719,12 +722,12 @@ impl Vfs for SimFs {
     }
 
     fn exists(&self, path: &Path) -> bool {
-        self.of_process()
+        self.lock_for_process()
             .is_ok_and(|disk| disk.names.contains_key(path) || disk.dirs.contains(path))
     }
 
     fn truncate_unshared(&self, path: &Path, len: u64) -> io::Result<()> {
-        let mut disk = self.of_process()?;
+        let mut disk = self.lock_for_process()?;
         let inode = *disk.names.get(path).ok_or(io::ErrorKind::NotFound)?;
         let is_open = |file: &Inode| Arc::strong_count(&file.openers) > 1;
         if disk.inodes.get(&inode).is_some_and(is_open) {
@@ -734,7 +737,7 @@ impl Vfs for SimFs {
     }
 
     fn file_len(&self, path: &Path) -> io::Result<u64> {
-        let disk = self.of_process()?;
+        let disk = self.lock_for_process()?;
         let inode = disk.names.get(path).and_then(|i| disk.inodes.get(i));
         inode
             .map(|i| i.live.len() as u64)
@@ -742,13 +745,13 @@ impl Vfs for SimFs {
     }
 
     fn free_space(&self, _path: &Path) -> io::Result<(u64, u64)> {
-        let disk = self.of_process()?;
+        let disk = self.lock_for_process()?;
         let total = disk.space.unwrap_or(1 << 40);
         Ok((total.saturating_sub(disk.used()), total))
     }
 
     fn try_lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
-        let mut disk = self.of_process()?;
+        let mut disk = self.lock_for_process()?;
         if !disk.locks.insert(path.to_owned()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -760,11 +763,11 @@ impl Vfs for SimFs {
     }
 
     fn open_file_system(&self, _dir: &Path) -> Option<Box<dyn FileSystemSync>> {
-        self.of_process().ok()?.descriptor().ok()?;
+        self.lock_for_process().ok()?.check_descriptor().ok()?;
         Some(Box::new(self.process()))
     }
 
     fn is_locked(&self, path: &Path) -> io::Result<bool> {
-        Ok(self.of_process()?.locks.contains(path))
+        Ok(self.lock_for_process()?.locks.contains(path))
     }
 }

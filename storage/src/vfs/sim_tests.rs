@@ -1,7 +1,7 @@
 //! The simulated disk loses what it should, and only that.
 
 use super::sim::{Fault, SimFs};
-use super::{Open, Vfs, VfsFile};
+use super::{OpenFlags, Vfs, VfsFile};
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ fn fresh(seed: u64) -> SimFs {
 fn create(fs: &SimFs, name: &str, direct: bool) -> Arc<dyn VfsFile> {
     fs.open(
         &Path::new(DIR).join(name),
-        Open {
+        OpenFlags {
             read: true,
             write: true,
             create: true,
             direct,
-            ..Open::default()
+            ..OpenFlags::default()
         },
     )
     .unwrap()
@@ -102,7 +102,7 @@ fn after_the_power_went_nothing_works_until_the_reboot() {
 }
 
 #[test]
-fn a_failed_sync_loses_what_it_should_have_written_and_the_next_one_lies() {
+fn a_failed_sync_loses_its_writes_and_the_next_one_succeeds() {
     let fs = fresh(1);
     let file = create(&fs, "a", false);
     fs.sync_dir(Path::new(DIR)).unwrap();

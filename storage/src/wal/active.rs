@@ -6,10 +6,10 @@
 //!
 //! A build that does not know this file leaves it unchanged. The record then names an earlier file, and stays true.
 
-use crate::codec::{Put, Take, crc};
+use crate::codec::{Decoder, Encoder, crc};
 use crate::error::OpenError;
 use crate::identity::{SMALL_FILE_BYTES_MAX, read_file, replace};
-use crate::vfs::{Open, Vfs, VfsFile};
+use crate::vfs::{OpenFlags, Vfs, VfsFile};
 use bytes::Bytes;
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -42,19 +42,19 @@ impl ActiveWal {
     }
 
     fn encode(self, disk: u128) -> Vec<u8> {
-        let mut put = Put::default();
-        put.u64(self.file);
-        put.u64(self.first_sequence);
-        let sum = crc(crc(0, &disk.to_le_bytes()), &put.0);
-        put.u32(sum);
-        put.0
+        let mut encoder = Encoder::default();
+        encoder.u64(self.file);
+        encoder.u64(self.first_sequence);
+        let sum = crc(crc(0, &disk.to_le_bytes()), &encoder.0);
+        encoder.u32(sum);
+        encoder.0
     }
 
     fn decode(bytes: &Bytes, disk: u128) -> Option<Self> {
-        let mut take = Take(bytes.clone());
+        let mut decoder = Decoder(bytes.clone());
         let active = Self {
-            file: take.u64()?,
-            first_sequence: take.u64()?,
+            file: decoder.u64()?,
+            first_sequence: decoder.u64()?,
         };
         (active.encode(disk) == bytes[..]).then_some(active)
     }
@@ -74,12 +74,12 @@ impl ActiveWalRecorder {
         if !fs.exists(&path) {
             replace(fs, root, FILE, &ActiveWal::default().encode(disk))?;
         }
-        let how = Open {
+        let flags = OpenFlags {
             read: true,
             write: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
-        let file = fs.open(&path, how)?;
+        let file = fs.open(&path, flags)?;
         Ok(Self { file, disk })
     }
 

@@ -30,10 +30,10 @@
 //! checksum, which is computed once on arrival and also stored in the segment index. `log::state`
 //! applies the operations.
 
-use crate::codec::{crc, kind_number, kind_of, u32_at, u64_at};
-use crate::segment::ledger::Row;
+use crate::codec::{crc, decode_kind, encode_kind, u32_at, u64_at};
+use crate::segment::index_format::IndexEntry;
 use crate::types::BLOCK_BYTES;
-use crate::{Entry, EntryId, Kind, LogKey};
+use crate::{Entry, EntryId, LogEntryKind, LogKey};
 use bytes::Bytes;
 use std::io;
 
@@ -51,12 +51,12 @@ const PURGE: u8 = 4;
 const DELETE: u8 = 5;
 const SNAPSHOT: u8 = 6;
 const REWRITE: u8 = 7;
-const SETTLE: u8 = 8;
+const MOVE_TO_BASE: u8 = 8;
 const CAPTURE: u8 = 9;
 const REPLACE: u8 = 10;
 // Format 2.
 const BEGIN: u8 = 11;
-const PLACED: u8 = 12;
+const BYPASSED_ENTRY: u8 = 12;
 /// The entry starts a new segment.
 const NEW_SEGMENT: u8 = 1;
 /// The truncation keeps some entries, so its index is valid.
@@ -72,13 +72,13 @@ const REPLACES: u8 = 4;
 #[derive(Debug, Clone)]
 pub(crate) enum Operation {
     Entry {
-        row: Row,
+        index_entry: IndexEntry,
         head: Bytes,
         body: Bytes,
         new_segment: bool,
         /// Set if the payload is durable in its segment. Holds the result of
         /// [`encode_partial_block`].
-        placed: Option<Bytes>,
+        bypassed: Option<Bytes>,
     },
     /// Records the id of the segment that the next entry starts, so that recovery finds its
     /// bypassed payloads.
@@ -109,7 +109,7 @@ pub(crate) enum Operation {
     /// A segment of the base (as in the checkpoint) takes the place of those that hold the same entries.
     Rewrite(Bytes),
     /// Segments up to an entry move into the base; the base's segments below the floor are dropped.
-    Settle {
+    MoveToBase {
         upto: Option<EntryId>,
         floor: i64,
     },
@@ -131,8 +131,9 @@ impl Operation {
     pub fn payload(&self) -> [&[u8]; 2] {
         match self {
             Operation::Entry {
-                placed: Some(edge), ..
-            } => [edge, &[]],
+                bypassed: Some(partial_block),
+                ..
+            } => [partial_block, &[]],
             Operation::Entry { head, body, .. } => [head, body],
             Operation::Vote(b)
             | Operation::Snapshot { state: b, .. }
@@ -141,7 +142,7 @@ impl Operation {
             Operation::Replace { state, base, .. } => [state, base],
             Operation::Truncate { .. }
             | Operation::Purge { .. }
-            | Operation::Settle { .. }
+            | Operation::MoveToBase { .. }
             | Operation::Begin { .. }
             | Operation::Delete => [&[], &[]],
         }
@@ -152,11 +153,11 @@ impl Operation {
     }
 
     /// The bytes it takes in a group.
-    pub fn weight(&self) -> usize {
+    pub fn encoded_bytes(&self) -> usize {
         DESCRIPTOR_BYTES + self.payload_len()
     }
 
-    fn describe(&self, key: LogKey) -> [u8; DESCRIPTOR_BYTES] {
+    fn encode_descriptor(&self, key: LogKey) -> [u8; DESCRIPTOR_BYTES] {
         let mut b = [0; DESCRIPTOR_BYTES];
         b[4..8].copy_from_slice(&key.partition.to_le_bytes());
         b[8..24].copy_from_slice(&key.topic);
@@ -164,19 +165,20 @@ impl Operation {
         let mut payload_crc = None;
         b[0] = match self {
             Operation::Entry {
-                row,
+                index_entry,
                 new_segment,
-                placed,
+                bypassed,
                 ..
             } => {
                 b[1] = if *new_segment { NEW_SEGMENT } else { 0 };
-                b[2..4].copy_from_slice(&kind_number(row.kind).to_le_bytes());
-                (index, term, offset) = (row.index, row.term, row.base_offset);
-                (time, records) = (row.max_timestamp, row.records);
-                payload_crc = Some(row.payload_crc);
-                if placed.is_some() {
-                    b[68..72].copy_from_slice(&row.length.to_le_bytes());
-                    PLACED
+                b[2..4].copy_from_slice(&encode_kind(index_entry.kind).to_le_bytes());
+                (index, term, offset) =
+                    (index_entry.index, index_entry.term, index_entry.base_offset);
+                (time, records) = (index_entry.max_timestamp, index_entry.records);
+                payload_crc = Some(index_entry.payload_crc);
+                if bypassed.is_some() {
+                    b[68..72].copy_from_slice(&index_entry.length.to_le_bytes());
+                    BYPASSED_ENTRY
                 } else {
                     ENTRY
                 }
@@ -202,11 +204,11 @@ impl Operation {
                 PURGE
             }
             Operation::Delete => DELETE,
-            Operation::Settle { upto, floor } => {
+            Operation::MoveToBase { upto, floor } => {
                 b[1] = flag(upto.is_some(), KEEPS);
                 (index, term) = upto.map_or((0, 0), |u| (u.index, u.term));
                 offset = *floor;
-                SETTLE
+                MOVE_TO_BASE
             }
             Operation::Capture { applied, .. } => {
                 (index, term) = (applied.index, applied.term);
@@ -256,8 +258,8 @@ pub(crate) fn payload_checksum(parts: [&[u8]; 2]) -> u32 {
 }
 
 /// The size on disk of a group whose operations encode to this many bytes.
-pub(crate) fn group_bytes(weight: usize) -> usize {
-    (HEADER_BYTES + weight).next_multiple_of(BLOCK_BYTES)
+pub(crate) fn group_bytes(encoded_bytes: usize) -> usize {
+    (HEADER_BYTES + encoded_bytes).next_multiple_of(BLOCK_BYTES)
 }
 
 /// Encodes a group through a buffer, which consists of whole blocks and can hold the descriptors.
@@ -303,9 +305,10 @@ fn encode_head<'a>(
     let payloads_at = HEADER_BYTES + count * DESCRIPTOR_BYTES;
     let (header, descriptors) = out[..payloads_at].split_at_mut(HEADER_BYTES);
     let mut payload_bytes = 0;
-    for ((key, operation), place) in operations.zip(descriptors.chunks_exact_mut(DESCRIPTOR_BYTES))
+    for ((key, operation), descriptor) in
+        operations.zip(descriptors.chunks_exact_mut(DESCRIPTOR_BYTES))
     {
-        place.copy_from_slice(&operation.describe(key));
+        descriptor.copy_from_slice(&operation.encode_descriptor(key));
         payload_bytes += operation.payload_len() as u64;
     }
     header.fill(0);
@@ -333,8 +336,8 @@ pub(crate) struct GroupHeader {
 impl GroupHeader {
     pub fn decode(b: &[u8], seed: u32) -> Option<GroupHeader> {
         let b = b.get(..HEADER_BYTES)?;
-        let sound = b[..8] == MAGIC && crc(seed, &b[..60]) == u32_at(b, 60);
-        sound.then(|| GroupHeader {
+        let is_valid = b[..8] == MAGIC && crc(seed, &b[..60]) == u32_at(b, 60);
+        is_valid.then(|| GroupHeader {
             sequence: u64_at(b, 8),
             first_op: u64_at(b, 16),
             operations: u32_at(b, 24),
@@ -366,17 +369,19 @@ impl GroupHeader {
             let end = at.checked_add(u32_at(descriptor, 56) as usize)?;
             let payload = (end <= group.len()).then(|| group.slice(at..end))?;
             // The partial block of a bypassed entry carries its own checksum.
-            if descriptor[0] != PLACED && crc32fast::hash(&payload) != u32_at(descriptor, 64) {
+            if descriptor[0] != BYPASSED_ENTRY
+                && crc32fast::hash(&payload) != u32_at(descriptor, 64)
+            {
                 return None;
             }
-            operations.push(operation(descriptor, payload)?);
+            operations.push(decode_operation(descriptor, payload)?);
             at = end;
         }
         Some(operations)
     }
 }
 
-fn operation(b: &[u8], payload: Bytes) -> Option<(LogKey, Operation)> {
+fn decode_operation(b: &[u8], payload: Bytes) -> Option<(LogKey, Operation)> {
     let mut topic = [0; 16];
     topic.copy_from_slice(&b[8..24]);
     let key = LogKey {
@@ -390,8 +395,8 @@ fn operation(b: &[u8], payload: Bytes) -> Option<(LogKey, Operation)> {
     let offset = u64_at(b, 40) as i64;
     let recorded = (b[1] & OUTCOME != 0).then_some(offset);
     let operation = match b[0] {
-        ENTRY => entry(b, id, payload)?,
-        PLACED => placed(b, id, &payload)?,
+        ENTRY => decode_entry(b, id, payload)?,
+        BYPASSED_ENTRY => decode_bypassed_entry(b, id, &payload)?,
         BEGIN => Operation::Begin {
             segment: id.term,
             base_index: id.index,
@@ -408,7 +413,7 @@ fn operation(b: &[u8], payload: Bytes) -> Option<(LogKey, Operation)> {
         },
         DELETE => Operation::Delete,
         REWRITE => Operation::Rewrite(payload),
-        SETTLE => Operation::Settle {
+        MOVE_TO_BASE => Operation::MoveToBase {
             upto: (b[1] & KEEPS != 0).then_some(id),
             floor: offset,
         },
@@ -436,9 +441,9 @@ fn operation(b: &[u8], payload: Bytes) -> Option<(LogKey, Operation)> {
     Some((key, operation))
 }
 
-fn entry(b: &[u8], id: EntryId, payload: Bytes) -> Option<Operation> {
-    let kind = kind_of(u16::from_le_bytes([b[2], b[3]]))?;
-    let row = Row {
+fn decode_entry(b: &[u8], id: EntryId, payload: Bytes) -> Option<Operation> {
+    let kind = decode_kind(u16::from_le_bytes([b[2], b[3]]))?;
+    let index_entry = IndexEntry {
         index: id.index,
         term: id.term,
         base_offset: u64_at(b, 40) as i64,
@@ -446,28 +451,33 @@ fn entry(b: &[u8], id: EntryId, payload: Bytes) -> Option<Operation> {
         // Where it lies in its segment follows from the entries before it.
         position: 0,
         length: match kind {
-            Kind::Data => payload.len() as u32,
-            Kind::Control(_) => 0,
+            LogEntryKind::Data => payload.len() as u32,
+            LogEntryKind::Control(_) => 0,
         },
         records: u32_at(b, 60),
         kind,
         payload_crc: u32_at(b, 64),
     };
     Some(Operation::Entry {
-        row,
+        index_entry,
         head: Bytes::new(),
         body: payload,
         new_segment: b[1] & NEW_SEGMENT != 0,
-        placed: None,
+        bypassed: None,
     })
 }
 
-fn placed(b: &[u8], id: EntryId, payload: &Bytes) -> Option<Operation> {
-    edge_of(payload)?;
-    let mut operation = entry(b, id, Bytes::new())?;
-    if let Operation::Entry { row, placed, .. } = &mut operation {
-        row.length = u32_at(b, 68);
-        *placed = Some(payload.clone());
+fn decode_bypassed_entry(b: &[u8], id: EntryId, payload: &Bytes) -> Option<Operation> {
+    decode_partial_block(payload)?;
+    let mut operation = decode_entry(b, id, Bytes::new())?;
+    if let Operation::Entry {
+        index_entry,
+        bypassed,
+        ..
+    } = &mut operation
+    {
+        index_entry.length = u32_at(b, 68);
+        *bypassed = Some(payload.clone());
     }
     Some(operation)
 }
@@ -475,22 +485,22 @@ fn placed(b: &[u8], id: EntryId, payload: &Bytes) -> Option<Operation> {
 /// Encodes what a group stores for a bypassed entry: nothing, or its partial block and a checksum.
 /// The partial block holds the bytes that share a block with the next entry, whose write may tear
 /// them.
-pub(crate) fn close_edge(mut edge: Vec<u8>) -> Bytes {
-    if !edge.is_empty() {
-        let sum = crc32fast::hash(&edge);
-        edge.extend_from_slice(&sum.to_le_bytes());
+pub(crate) fn encode_partial_block(mut partial_block: Vec<u8>) -> Bytes {
+    if !partial_block.is_empty() {
+        let sum = crc32fast::hash(&partial_block);
+        partial_block.extend_from_slice(&sum.to_le_bytes());
     }
-    edge.into()
+    partial_block.into()
 }
 
 /// `None` if it does not match its checksum.
-pub(crate) fn edge_of(payload: &Bytes) -> Option<Bytes> {
+pub(crate) fn decode_partial_block(payload: &Bytes) -> Option<Bytes> {
     if payload.is_empty() {
         return Some(Bytes::new());
     }
     let end = payload.len().checked_sub(4)?;
-    let edge = payload.slice(..end);
-    (crc32fast::hash(&edge) == u32_at(payload, end)).then_some(edge)
+    let partial_block = payload.slice(..end);
+    (crc32fast::hash(&partial_block) == u32_at(payload, end)).then_some(partial_block)
 }
 
 /// For each operation of a group, the log it deletes, if it does; from the descriptors alone.
@@ -507,13 +517,13 @@ pub(crate) fn deletions(group: &[u8]) -> impl Iterator<Item = Option<LogKey>> {
 }
 
 /// Builds an entry from its index entry and payload.
-pub(crate) fn to_entry(row: &Row, head: Bytes, body: Bytes) -> Entry {
+pub(crate) fn to_entry(index_entry: &IndexEntry, head: Bytes, body: Bytes) -> Entry {
     Entry {
-        id: row.id(),
-        kind: row.kind,
-        base_offset: row.base_offset,
-        records: row.records,
-        max_timestamp: row.max_timestamp,
+        id: index_entry.id(),
+        kind: index_entry.kind,
+        base_offset: index_entry.base_offset,
+        records: index_entry.records,
+        max_timestamp: index_entry.max_timestamp,
         head,
         body,
     }
@@ -536,7 +546,7 @@ mod tests {
     fn operations() -> Vec<(LogKey, Operation)> {
         let head = Bytes::from_static(b"head");
         let body = Bytes::from_static(b" and body");
-        let row = Row {
+        let index_entry = IndexEntry {
             index: 9,
             term: 3,
             base_offset: 77,
@@ -544,25 +554,25 @@ mod tests {
             position: 0,
             length: 13,
             records: 2,
-            kind: Kind::Data,
+            kind: LogEntryKind::Data,
             payload_crc: payload_checksum([&head, &body]),
         };
         let data = Operation::Entry {
-            row,
+            index_entry,
             head,
             body,
             new_segment: true,
-            placed: None,
+            bypassed: None,
         };
-        let placed = Operation::Entry {
-            row: Row {
+        let bypassed = Operation::Entry {
+            index_entry: IndexEntry {
                 length: 70_000,
-                ..row
+                ..index_entry
             },
             head: Bytes::new(),
             body: Bytes::new(),
             new_segment: false,
-            placed: Some(close_edge(b"the end of a block".to_vec())),
+            bypassed: Some(encode_partial_block(b"the end of a block".to_vec())),
         };
         let snapshot = Operation::Snapshot {
             upto: ID,
@@ -580,18 +590,18 @@ mod tests {
             },
             Operation::Delete,
             snapshot,
-            placed,
+            bypassed,
             Operation::Begin {
                 segment: 12,
                 base_index: 9,
                 base_offset: 77,
             },
             Operation::Rewrite(Bytes::from_static(b"segment")),
-            Operation::Settle {
+            Operation::MoveToBase {
                 upto: Some(ID),
                 floor: 7,
             },
-            Operation::Settle {
+            Operation::MoveToBase {
                 upto: None,
                 floor: 8,
             },
@@ -614,8 +624,8 @@ mod tests {
 
     fn encoded() -> Vec<u8> {
         let operations = operations();
-        let weight = operations.iter().map(|(_, o)| o.weight()).sum();
-        let pieces = pieces(&operations, group_bytes(weight));
+        let encoded_bytes = operations.iter().map(|(_, o)| o.encoded_bytes()).sum();
+        let pieces = pieces(&operations, group_bytes(encoded_bytes));
         assert_eq!(pieces.len(), 1, "one write");
         pieces.concat()
     }
@@ -636,7 +646,7 @@ mod tests {
         for payload in [0, 3 * BLOCK_BYTES - HEADER_BYTES - DESCRIPTOR_BYTES, 20_000] {
             let large: Vec<u8> = (0..payload).map(|n| n as u8).collect();
             let large = [(KEY, Operation::Vote(large.into()))];
-            let whole = group_bytes(large[0].1.weight());
+            let whole = group_bytes(large[0].1.encoded_bytes());
             let in_pieces = pieces(&large, BLOCK_BYTES);
             assert_eq!(in_pieces.len(), whole / BLOCK_BYTES);
             assert_eq!(in_pieces.concat(), pieces(&large, whole).concat());
@@ -657,7 +667,13 @@ mod tests {
         let flat = |o: &[(LogKey, Operation)]| -> Vec<String> {
             // Head and body come back as one piece.
             o.iter()
-                .map(|(k, o)| format!("{k:?} {:?} {:?}", o.describe(*k), o.payload().concat()))
+                .map(|(k, o)| {
+                    format!(
+                        "{k:?} {:?} {:?}",
+                        o.encode_descriptor(*k),
+                        o.payload().concat()
+                    )
+                })
                 .collect()
         };
         assert_eq!(flat(&found), flat(&operations()));
@@ -670,8 +686,8 @@ mod tests {
 
     #[test]
     fn no_flipped_bit_in_its_content_goes_unseen() {
-        let weight: usize = operations().iter().map(|(_, o)| o.weight()).sum();
-        for at in 0..HEADER_BYTES + weight {
+        let encoded_bytes: usize = operations().iter().map(|(_, o)| o.encoded_bytes()).sum();
+        for at in 0..HEADER_BYTES + encoded_bytes {
             let mut bytes = encoded();
             bytes[at] ^= 0x10;
             assert!(decoded(bytes, 7).is_none(), "byte {at}");

@@ -1,6 +1,6 @@
 //! The life cycle of WAL files: prepared, in use until a checkpoint frees them, then spare.
 
-use super::{SpareFile, WalFile, WalFolder};
+use super::{SpareFile, WalDirectory, WalFile};
 use crate::scheduler::DiskScheduler;
 use crate::types::BLOCK_BYTES;
 use parking_lot::{Mutex, MutexGuard};
@@ -47,7 +47,7 @@ impl PooledFiles {
         self.check_invariants();
     }
 
-    fn name_spare(&mut self, folder: &WalFolder) -> PathBuf {
+    fn name_spare(&mut self, folder: &WalDirectory) -> PathBuf {
         self.next_spare += 1;
         folder
             .dir
@@ -81,13 +81,13 @@ impl PooledFiles {
 }
 
 pub(crate) struct WalFilePool {
-    pub folder: Arc<WalFolder>,
+    pub folder: Arc<WalDirectory>,
     files: Mutex<PooledFiles>,
 }
 
 impl WalFilePool {
     pub fn new(
-        folder: Arc<WalFolder>,
+        folder: Arc<WalDirectory>,
         next_number: u64,
         used: Vec<UsedWalFile>,
         spares: Vec<PathBuf>,
@@ -125,7 +125,7 @@ impl WalFilePool {
         files.used.front().is_some_and(|used| used.number < number)
     }
 
-    pub fn wants_preparing(&self) -> bool {
+    pub fn needs_prepared_file(&self) -> bool {
         self.files.lock().prepared.is_none()
     }
 
@@ -282,7 +282,7 @@ fn spare_number(path: &Path) -> Option<u64> {
     number.try_into().ok()
 }
 
-fn prepare_next(folder: &WalFolder, files: &mut PooledFiles) -> io::Result<WalFile> {
+fn prepare_next(folder: &WalDirectory, files: &mut PooledFiles) -> io::Result<WalFile> {
     let spare = files.spares.pop();
     let prepared = folder.prepare(files.next_number, spare.as_ref(), None);
     match prepared {
@@ -293,7 +293,7 @@ fn prepare_next(folder: &WalFolder, files: &mut PooledFiles) -> io::Result<WalFi
 }
 
 /// Returns a spare to the pool after a failed preparation, unless that had to remove it.
-fn keep_spare(folder: &WalFolder, files: &mut PooledFiles, spare: Option<SpareFile>) {
+fn keep_spare(folder: &WalDirectory, files: &mut PooledFiles, spare: Option<SpareFile>) {
     let spare = spare.filter(|spare| folder.fs.exists(&spare.path));
     files.spares.extend(spare);
     #[cfg(debug_assertions)]
@@ -302,7 +302,7 @@ fn keep_spare(folder: &WalFolder, files: &mut PooledFiles, spare: Option<SpareFi
 
 /// A spare whose blocks were all written. For a file of an earlier run this is an assumption, which
 /// affects only speed.
-fn written_spare(folder: &WalFolder, path: PathBuf) -> SpareFile {
+fn written_spare(folder: &WalDirectory, path: PathBuf) -> SpareFile {
     SpareFile {
         path,
         written_bytes: folder.file_bytes,
@@ -310,7 +310,7 @@ fn written_spare(folder: &WalFolder, path: PathBuf) -> SpareFile {
 }
 
 /// Makes a file without groups a spare.
-fn retire(folder: &WalFolder, files: &mut PooledFiles, file: &WalFile) -> io::Result<()> {
+fn retire(folder: &WalDirectory, files: &mut PooledFiles, file: &WalFile) -> io::Result<()> {
     let path = files.name_spare(folder);
     folder.fs.rename(&folder.path(file.number), &path)?;
     files.add_spare(path, file);
@@ -323,7 +323,7 @@ mod tests {
     use crate::scheduler::window::WalWrite;
     use crate::vfs::{Fault, SimFs, Vfs, is_shortage};
     use crate::wal::active::ActiveWalRecorder;
-    use crate::wal::writer::Wal;
+    use crate::wal::writer::WalWriter;
     use std::time::Duration;
 
     const FILE_BYTES: u64 = 64 << 10;
@@ -332,10 +332,10 @@ mod tests {
         DiskScheduler::new(crate::Pump::Manual)
     }
 
-    fn folder(fs: Arc<dyn Vfs>) -> WalFolder {
+    fn folder(fs: Arc<dyn Vfs>) -> WalDirectory {
         let dir = PathBuf::from("/data/wal");
         fs.create_dir_all(&dir).unwrap();
-        WalFolder {
+        WalDirectory {
             fs,
             dir,
             disk: 7,
@@ -344,18 +344,18 @@ mod tests {
     }
 
     /// The record of the active file is on a file system of its own, so that the tests count only WAL files.
-    fn writer(folder: &Arc<WalFolder>) -> Wal {
+    fn writer(folder: &Arc<WalDirectory>) -> WalWriter {
         let (fs, root): (Arc<dyn Vfs>, _) = (Arc::new(SimFs::new(1)), Path::new("/data"));
         fs.create_dir_all(root).unwrap();
         let recorder = ActiveWalRecorder::open(&fs, root, folder.disk).unwrap();
-        Wal::new(folder.clone(), recorder, 1)
+        WalWriter::new(folder.clone(), recorder, 1)
     }
 
     /// The maintenance thread and the committer each try to get the next file.
-    fn both_try(folder: &Arc<WalFolder>, pool: &WalFilePool) -> [io::Error; 2] {
+    fn both_try(folder: &Arc<WalDirectory>, pool: &WalFilePool) -> [io::Error; 2] {
         let mut wal = writer(folder);
         let ahead = pool.prepare_ahead(&idle()).unwrap_err();
-        [ahead, wal.make_room(100, pool).unwrap_err()]
+        [ahead, wal.ensure_space(100, pool).unwrap_err()]
     }
 
     #[test]
@@ -401,7 +401,7 @@ mod tests {
         let pool = WalFilePool::new(folder.clone(), 1, Vec::new(), Vec::new());
         let next_is_unwritten = || {
             let mut wal = writer(&folder);
-            wal.make_room(4_096, &pool).unwrap();
+            wal.ensure_space(4_096, &pool).unwrap();
             wal.reaches_unwritten_blocks(4_096)
         };
         let busy = idle();
@@ -484,7 +484,7 @@ mod tests {
         let pool = WalFilePool::new(folder.clone(), 1, Vec::new(), Vec::new());
         for _ in 0..3 {
             let mut wal = writer(&folder);
-            wal.make_room(100, &pool).unwrap();
+            wal.ensure_space(100, &pool).unwrap();
         }
         let next_spare = || {
             let pool = pool.files.try_lock_for(Duration::from_secs(30));

@@ -8,10 +8,10 @@
 use crate::LogKey;
 use crate::error::OpenError;
 use crate::types::BLOCK_BYTES;
-use crate::vfs::{Open, Vfs, VfsFile};
+use crate::vfs::{OpenFlags, Vfs, VfsFile};
 use crate::wal::active::ActiveWal;
 use crate::wal::group::{GroupHeader, HEADER_BYTES, Operation};
-use crate::wal::{Position, WalHead, decode_header, file_name, file_number, file_seed};
+use crate::wal::{WalHeader, WalPosition, decode_header, file_name, file_number, file_seed};
 use bytes::Bytes;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ const FIRST_GROUP_AT: u64 = BLOCK_BYTES as u64;
 
 /// A group with a valid header, and its position.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Found {
+pub(crate) struct LocatedGroup {
     pub file: u64,
     pub at: u64,
     pub header: GroupHeader,
@@ -30,11 +30,11 @@ pub(crate) struct Found {
 
 /// The groups to replay.
 #[derive(Debug)]
-pub(crate) struct Chain {
-    pub groups: Vec<Found>,
-    pub end: Position,
+pub(crate) struct GroupChain {
+    pub groups: Vec<LocatedGroup>,
+    pub end: WalPosition,
     /// The last group was torn by a crash, never acknowledged, and is not among the groups.
-    pub torn: Option<Found>,
+    pub torn: Option<LocatedGroup>,
 }
 
 /// The WAL files of a data directory.
@@ -47,7 +47,7 @@ pub(crate) struct WalFiles {
     pub numbers: Vec<u64>,
     /// The numbered files without a valid header, whose preparation a power cut interrupted. See
     /// [`Self::check`].
-    pub headless: Vec<u64>,
+    pub headerless: Vec<u64>,
     pub spares: Vec<PathBuf>,
     pub highest: u64,
 }
@@ -66,16 +66,16 @@ impl WalFiles {
             disk,
             active: ActiveWal::read(fs, root, disk)?,
             numbers: Vec::new(),
-            headless: Vec::new(),
+            headerless: Vec::new(),
             spares: Vec::new(),
             highest: 0,
         };
         for name in fs.read_dir(&dir).map_err(io_error("list", &dir))? {
             if let Some(number) = file_number(&name).filter(|n| file_name(*n) == name) {
                 files.highest = files.highest.max(number);
-                match files.head(number)? {
+                match files.read_header(number)? {
                     Some(head) if head.number == number => files.numbers.push(number),
-                    _ => files.headless.push(number),
+                    _ => files.headerless.push(number),
                 }
             } else if name.ends_with(".spare") {
                 files.spares.push(dir.join(&name));
@@ -91,17 +91,17 @@ impl WalFiles {
 
     /// Files that hold nothing that is needed.
     pub fn reusable(&self) -> Vec<PathBuf> {
-        let headless = self.headless.iter().map(|n| self.path(*n));
-        self.spares.iter().cloned().chain(headless).collect()
+        let headerless = self.headerless.iter().map(|n| self.path(*n));
+        self.spares.iter().cloned().chain(headerless).collect()
     }
 
     pub fn open(&self, number: u64) -> Result<Arc<dyn VfsFile>, OpenError> {
         let path = self.path(number);
-        let how = Open {
+        let flags = OpenFlags {
             read: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
-        self.fs.open(&path, how).map_err(io_error("open", &path))
+        self.fs.open(&path, flags).map_err(io_error("open", &path))
     }
 
     pub fn len(&self, number: u64) -> Result<u64, OpenError> {
@@ -109,7 +109,7 @@ impl WalFiles {
         self.fs.file_len(&path).map_err(io_error("measure", &path))
     }
 
-    fn head(&self, number: u64) -> Result<Option<WalHead>, OpenError> {
+    fn read_header(&self, number: u64) -> Result<Option<WalHeader>, OpenError> {
         let head = self.read(&*self.open(number)?, number, 0, BLOCK_BYTES)?;
         Ok(decode_header(&head, self.disk))
     }
@@ -123,11 +123,11 @@ impl WalFiles {
         len: usize,
     ) -> Result<Bytes, OpenError> {
         let path = self.path(number);
-        let there = file
+        let available = file
             .len()
             .map_err(io_error("measure", &path))?
             .saturating_sub(at);
-        let mut bytes = vec![0; len.min(usize::try_from(there).unwrap_or(usize::MAX))];
+        let mut bytes = vec![0; len.min(usize::try_from(available).unwrap_or(usize::MAX))];
         file.read_exact_at(&mut bytes, at)
             .map_err(io_error("read", &path))?;
         Ok(Bytes::from(bytes))
@@ -145,10 +145,10 @@ impl WalFiles {
     }
 
     /// The group at a position, if its header is valid.
-    pub fn group_at(&self, number: u64, at: u64) -> Result<Option<Found>, OpenError> {
+    pub fn group_at(&self, number: u64, at: u64) -> Result<Option<LocatedGroup>, OpenError> {
         let seed = file_seed(self.disk, number);
         let header = self.header_at(&*self.open(number)?, number, at, seed)?;
-        Ok(header.map(|header| Found {
+        Ok(header.map(|header| LocatedGroup {
             file: number,
             at,
             header,
@@ -156,7 +156,10 @@ impl WalFiles {
     }
 
     /// A group's operations; `None` if it does not validate as a whole.
-    pub fn operations(&self, found: &Found) -> Result<Option<Vec<(LogKey, Operation)>>, OpenError> {
+    pub fn operations(
+        &self,
+        found: &LocatedGroup,
+    ) -> Result<Option<Vec<(LogKey, Operation)>>, OpenError> {
         let Some(group) = self.bytes(found)? else {
             return Ok(None);
         };
@@ -166,7 +169,7 @@ impl WalFiles {
     }
 
     /// A group's bytes; `None` if its header claims an impossible length.
-    pub fn bytes(&self, found: &Found) -> Result<Option<Bytes>, OpenError> {
+    pub fn bytes(&self, found: &LocatedGroup) -> Result<Option<Bytes>, OpenError> {
         let Some(len) = found.header.group_bytes() else {
             return Ok(None);
         };
@@ -176,8 +179,8 @@ impl WalFiles {
 
     /// Follows the group headers from a position on, until the next sequence number does not
     /// follow.
-    fn chain(&self, from: Position) -> Result<Vec<Found>, OpenError> {
-        let mut chain: Vec<Found> = Vec::new();
+    fn chain(&self, from: WalPosition) -> Result<Vec<LocatedGroup>, OpenError> {
+        let mut chain: Vec<LocatedGroup> = Vec::new();
         for number in self.numbers.iter().copied().filter(|n| *n >= from.file) {
             let file = self.open(number)?;
             let seed = file_seed(self.disk, number);
@@ -191,7 +194,7 @@ impl WalFiles {
                     break;
                 };
                 chain.truncate((header.sequence - from.sequence) as usize);
-                chain.push(Found {
+                chain.push(LocatedGroup {
                     file: number,
                     at,
                     header,
@@ -206,7 +209,7 @@ impl WalFiles {
     /// file. The torn group must not count too just because its header is whole.
     fn replaces_torn(
         &self,
-        chain: &[Found],
+        chain: &[LocatedGroup],
         number: u64,
         header: &GroupHeader,
     ) -> Result<bool, OpenError> {
@@ -225,16 +228,16 @@ impl WalFiles {
         number: u64,
         mut at: u64,
         seed: u32,
-        wanted: impl Fn(&GroupHeader) -> bool,
-    ) -> Result<Option<Found>, OpenError> {
+        matches: impl Fn(&GroupHeader) -> bool,
+    ) -> Result<Option<LocatedGroup>, OpenError> {
         let file = self.open(number)?;
         let len = self.len(number)?;
         while at < len {
             if let Some(header) = self
                 .header_at(&*file, number, at, seed)?
-                .filter(|h| wanted(h))
+                .filter(|h| matches(h))
             {
-                return Ok(Some(Found {
+                return Ok(Some(LocatedGroup {
                     file: number,
                     at,
                     header,
@@ -246,7 +249,7 @@ impl WalFiles {
     }
 
     /// Finds a valid group anywhere after the chain's end that has a higher number.
-    fn beyond(&self, end: Position) -> Result<Option<Found>, OpenError> {
+    fn find_later_group(&self, end: WalPosition) -> Result<Option<LocatedGroup>, OpenError> {
         for number in self.numbers.iter().copied().filter(|n| *n >= end.file) {
             let seed = file_seed(self.disk, number);
             let later = |h: &GroupHeader| h.sequence > end.sequence;
@@ -261,7 +264,7 @@ impl WalFiles {
     ///
     /// # Errors
     /// If a group or a file is damaged that may have been acknowledged.
-    pub fn sound_chain(&self, from: Position) -> Result<Chain, OpenError> {
+    pub fn valid_chain(&self, from: WalPosition) -> Result<GroupChain, OpenError> {
         self.check(from)?;
         let mut groups = self.chain(from)?;
         let mut torn = None;
@@ -272,14 +275,14 @@ impl WalFiles {
             torn = groups.pop();
         }
         let end = match groups.last() {
-            Some(last) => Position {
+            Some(last) => WalPosition {
                 sequence: last.header.sequence + 1,
                 file: last.file,
                 at: last.at + last.header.group_bytes().unwrap_or(0) as u64,
             },
             None => from,
         };
-        match self.beyond(end)? {
+        match self.find_later_group(end)? {
             None if end.sequence < self.active.first_sequence => {
                 let what = format!(
                     "the groups from {} to {}, which were written before this file was begun, are missing or torn",
@@ -288,9 +291,9 @@ impl WalFiles {
                 );
                 Err(self.corrupt(self.active.file, 0, what))
             }
-            None => Ok(Chain { groups, end, torn }),
+            None => Ok(GroupChain { groups, end, torn }),
             Some(later) => {
-                let (file, at) = self.place_of_missing(end, &later);
+                let (file, at) = self.position_of_missing(end, &later);
                 let what = format!(
                     "group {} is missing or torn, but group {} behind it is whole",
                     end.sequence, later.header.sequence
@@ -301,7 +304,7 @@ impl WalFiles {
     }
 
     /// Where the missing group should be, if a later one was found.
-    fn place_of_missing(&self, end: Position, later: &Found) -> (u64, u64) {
+    fn position_of_missing(&self, end: WalPosition, later: &LocatedGroup) -> (u64, u64) {
         let in_later_file = later.file != end.file
             && (later.at > FIRST_GROUP_AT || !self.numbers.contains(&end.file));
         if in_later_file {
@@ -313,14 +316,14 @@ impl WalFiles {
 
     /// Refuses files whose headers or lengths show that groups are missing. A crash cannot cause
     /// that, because a file has its header and its whole length before its first group is written.
-    fn check(&self, from: Position) -> Result<(), OpenError> {
+    fn check(&self, from: WalPosition) -> Result<(), OpenError> {
         let needed = from.at > FIRST_GROUP_AT;
         if needed && !self.numbers.contains(&from.file) {
             let what = "the file is missing or its head damaged, and the checkpoint points into it";
             return Err(self.corrupt(from.file, 0, what.into()));
         }
-        for number in self.headless.iter().copied() {
-            self.check_headless(number, from)?;
+        for number in self.headerless.iter().copied() {
+            self.check_headerless(number, from)?;
         }
         let active = self.active.file;
         if active >= from.file.max(1) && !self.numbers.contains(&active) {
@@ -343,8 +346,8 @@ impl WalFiles {
 
     /// Recycling renames a file and rewrites its header, and a power cut may keep either change alone.
     /// The checksum seed of a group tells under which of the two numbers it was written.
-    fn check_headless(&self, number: u64, from: Position) -> Result<(), OpenError> {
-        let other = self.head(number)?.map(|h| h.number);
+    fn check_headerless(&self, number: u64, from: WalPosition) -> Result<(), OpenError> {
+        let other = self.read_header(number)?.map(|h| h.number);
         for as_number in [Some(number), other].into_iter().flatten() {
             let seed = file_seed(self.disk, as_number);
             // A file before the checkpoint's may end with a torn group, whose sequence number
@@ -361,8 +364,8 @@ impl WalFiles {
         Ok(())
     }
 
-    fn check_length(&self, number: u64, from: Position) -> Result<(), OpenError> {
-        let (len, head) = (self.len(number)?, self.head(number)?);
+    fn check_length(&self, number: u64, from: WalPosition) -> Result<(), OpenError> {
+        let (len, head) = (self.len(number)?, self.read_header(number)?);
         let Some(head) = head.filter(|h| len < h.file_bytes) else {
             return Ok(());
         };
@@ -389,7 +392,7 @@ impl WalFiles {
 }
 
 /// Where the first group of a file lies that is not before a position.
-fn first_at(number: u64, position: Position) -> u64 {
+fn first_at(number: u64, position: WalPosition) -> u64 {
     if number == position.file {
         position.at.max(FIRST_GROUP_AT)
     } else {

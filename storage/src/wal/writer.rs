@@ -2,7 +2,7 @@
 
 use super::active::{ActiveWal, ActiveWalRecorder};
 use super::pool::WalFilePool;
-use super::{Position, WalFile, WalFolder, file_seed};
+use super::{WalDirectory, WalFile, WalPosition, file_seed};
 use crate::types::BLOCK_BYTES;
 use std::io;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use tracing::warn;
 
 /// The write side of the WAL.
 #[derive(Debug)]
-pub(crate) struct Wal {
-    folder: Arc<WalFolder>,
+pub(crate) struct WalWriter {
+    folder: Arc<WalDirectory>,
     recorder: ActiveWalRecorder,
     current: Option<WalFile>,
     /// No group goes to a file before this one.
     next_file: u64,
     at: u64,
     pub sequence: u64,
-    told_fallback: bool,
+    warned_of_fallback: bool,
 }
 
-impl Wal {
-    pub fn new(folder: Arc<WalFolder>, recorder: ActiveWalRecorder, sequence: u64) -> Self {
+impl WalWriter {
+    pub fn new(folder: Arc<WalDirectory>, recorder: ActiveWalRecorder, sequence: u64) -> Self {
         Self {
             folder,
             recorder,
@@ -30,12 +30,12 @@ impl Wal {
             next_file: 0,
             at: 0,
             sequence,
-            told_fallback: false,
+            warned_of_fallback: false,
         }
     }
 
-    pub fn position(&self) -> Position {
-        Position {
+    pub fn position(&self) -> WalPosition {
+        WalPosition {
             sequence: self.sequence,
             file: self.next_file,
             at: self.at,
@@ -52,14 +52,14 @@ impl Wal {
     ///
     /// # Errors
     /// Nothing was written: a full disk can be tried again.
-    pub fn make_room(&mut self, len: usize, pool: &WalFilePool) -> io::Result<()> {
+    pub fn ensure_space(&mut self, len: usize, pool: &WalFilePool) -> io::Result<()> {
         let fits = self.current.is_some() && self.at + len as u64 <= self.folder.file_bytes;
         if fits {
             return Ok(());
         }
         let file = pool.take_file(len as u64)?;
-        if !file.direct && !self.told_fallback {
-            self.told_fallback = true;
+        if !file.direct && !self.warned_of_fallback {
+            self.warned_of_fallback = true;
             warn!(
                 dir = %self.folder.dir.display(),
                 "the file system refuses direct writes: the write-ahead log uses pwrite and fdatasync"

@@ -1,11 +1,11 @@
 //! Segments whose records have no timestamps are as old as their last write, despite copies,
 //! restarts and clock changes.
 
-use crate::common::offer::Offer;
+use crate::common::transfer::Transfer;
 use crate::common::{disk_options, entry, key, log_options, open};
-use logd_storage::retention::{Policy, expired};
+use logd_storage::retention::{RetentionPolicy, expired};
 use logd_storage::vfs::{RealFs, SimFs};
-use logd_storage::{Disk, Done, Log};
+use logd_storage::{Disk, DoneCallback, Log};
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const NOW_MS: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
 
-fn nothing() -> Done {
+fn ignore_result() -> DoneCallback {
     Box::new(|_| {})
 }
 
@@ -31,9 +31,10 @@ fn log(disk: &Disk) -> Log {
 
 /// Writes entries without timestamps into two segments, of which the second is active.
 fn write(log: &Log, disk: &Disk) {
-    log.append((0..10).map(entry).collect(), nothing()).unwrap();
+    log.append((0..10).map(entry).collect(), ignore_result())
+        .unwrap();
     log.roll();
-    log.append((10..20).map(entry).collect(), nothing())
+    log.append((10..20).map(entry).collect(), ignore_result())
         .unwrap();
     disk.checkpoint().unwrap();
 }
@@ -47,7 +48,7 @@ fn later(at: Instant, ms: i64) -> Instant {
 }
 
 fn older_than(log: &Log, age_ms: i64, now_ms: i64) -> Option<i64> {
-    let policy = Policy {
+    let policy = RetentionPolicy {
         max_age_ms: Some(age_ms),
         max_bytes: None,
     };
@@ -61,14 +62,14 @@ fn a_segment_is_as_old_as_its_last_write() {
     write(&log, &disk);
     assert_eq!(ages(&log), [-1, -1], "nobody has looked");
     assert_eq!(older_than(&log, 1, i64::MAX), None);
-    log.look_at_ages(NOW_MS, at);
+    log.update_segment_ages(NOW_MS, at);
     // Clock drift must not make two manifests of the same files differ.
-    log.look_at_ages(NOW_MS + HOUR_MS + 20, later(at, HOUR_MS));
+    log.update_segment_ages(NOW_MS + HOUR_MS + 20, later(at, HOUR_MS));
     assert_eq!(ages(&log), [NOW_MS, NOW_MS]);
     assert_eq!(older_than(&log, HOUR_MS, NOW_MS + HOUR_MS + 1), Some(20));
-    log.append(vec![entry(20)], nothing()).unwrap();
+    log.append(vec![entry(20)], ignore_result()).unwrap();
     assert_eq!(older_than(&log, HOUR_MS, NOW_MS + HOUR_MS + 1), Some(10));
-    log.look_at_ages(NOW_MS + 2 * HOUR_MS, later(at, 2 * HOUR_MS));
+    log.update_segment_ages(NOW_MS + 2 * HOUR_MS, later(at, 2 * HOUR_MS));
     assert_eq!(ages(&log), [NOW_MS, NOW_MS + 2 * HOUR_MS]);
 }
 
@@ -78,9 +79,9 @@ fn a_clock_that_jumps_makes_nothing_older() {
     let log = log(&disk);
     write(&log, &disk);
     // The clock had not been set at the first update.
-    log.look_at_ages(0, at);
+    log.update_segment_ages(0, at);
     for (now_ms, seconds) in [(NOW_MS, 1), (NOW_MS + YEAR_MS, 2), (NOW_MS, 3)] {
-        log.look_at_ages(now_ms, later(at, seconds * 1_000));
+        log.update_segment_ages(now_ms, later(at, seconds * 1_000));
         assert_eq!(ages(&log), [now_ms - seconds * 1_000; 2]);
         assert_eq!(older_than(&log, HOUR_MS, now_ms), None);
     }
@@ -109,9 +110,9 @@ fn a_restart_makes_nothing_younger_and_a_file_from_the_future_is_new() {
         date_files(folder.path(), written_ms);
         let disk = open_folder(folder.path());
         let log = log(&disk);
-        log.look_at_ages(NOW_MS, at);
+        log.update_segment_ages(NOW_MS, at);
         assert_eq!(ages(&log), [NOW_MS - age_ms; 2]);
-        log.look_at_ages(NOW_MS + HOUR_MS, later(at, HOUR_MS));
+        log.update_segment_ages(NOW_MS + HOUR_MS, later(at, HOUR_MS));
         assert_eq!(ages(&log), [NOW_MS - age_ms; 2]);
     }
 }
@@ -122,23 +123,25 @@ fn what_is_compacted_or_copied_is_as_old_as_before() {
     let disk = open(&fs).unwrap();
     let first = log(&disk);
     write(&first, &disk);
-    first.look_at_ages(NOW_MS, at);
-    first.purge_to(entry(9).id, nothing()).unwrap();
+    first.update_segment_ages(NOW_MS, at);
+    first.purge_to(entry(9).id, ignore_result()).unwrap();
     let group = first.base_segments();
     let mut rewriter = first.rewriter(&group).unwrap();
-    let (row, bytes) = group[0].entries().unwrap().next().unwrap().unwrap();
-    rewriter.push(&row, &bytes, row.max_timestamp).unwrap();
-    rewriter.swap(true, nothing()).unwrap();
+    let (index_entry, bytes) = group[0].entries().unwrap().next().unwrap().unwrap();
+    rewriter
+        .push(&index_entry, &bytes, index_entry.max_timestamp)
+        .unwrap();
+    rewriter.swap(true, ignore_result()).unwrap();
     disk.checkpoint().unwrap();
     assert_eq!(ages(&first), [NOW_MS; 2]);
 
     let out = first.outgoing(entry(9).id, 10).unwrap().unwrap();
     let there = open(&SimFs::new(2)).unwrap();
     let copy = log(&there);
-    let offer = Offer::from(out, entry(9).id, 10);
-    let files = offer.copy(&copy, |_| {}).unwrap();
-    offer.install(&copy, files, nothing()).unwrap();
-    copy.look_at_ages(NOW_MS + HOUR_MS, later(at, HOUR_MS));
+    let transfer = Transfer::from(out, entry(9).id, 10);
+    let files = transfer.copy(&copy, |_| {}).unwrap();
+    transfer.install(&copy, files, ignore_result()).unwrap();
+    copy.update_segment_ages(NOW_MS + HOUR_MS, later(at, HOUR_MS));
     assert_eq!(ages(&copy), [NOW_MS]);
 
     drop((first, group, disk));

@@ -2,21 +2,21 @@
 //! Everything acknowledged must survive byte for byte, nothing torn may be served, the result must
 //! be a prefix of the submitted operations, and a second recovery must change nothing.
 
-use crate::common::{ROOT, Rng, World, disk_options, open};
+use crate::common::{ROOT, Rng, Workload, disk_options, open};
 use logd_storage::vfs::{Fault, SimFs};
 use std::path::Path;
 
 /// Steps of one workload: enough to roll segments, wrap the write-ahead log's files and checkpoint.
 const STEPS: usize = 60;
 
-fn run(fs: &SimFs, seed: u64) -> World {
-    run_in(World::default(), fs, seed)
+fn run(fs: &SimFs, seed: u64) -> Workload {
+    run_in(Workload::default(), fs, seed)
 }
 
 /// Without and with the WAL bypass.
-const WAYS: [fn() -> World; 2] = [World::default, World::that_places];
+const WORKLOADS: [fn() -> Workload; 2] = [Workload::default, Workload::with_bypass];
 
-fn run_in(mut world: World, fs: &SimFs, seed: u64) -> World {
+fn run_in(mut world: Workload, fs: &SimFs, seed: u64) -> Workload {
     let Ok(disk) = world.open(fs) else {
         return world;
     };
@@ -29,7 +29,7 @@ fn run_in(mut world: World, fs: &SimFs, seed: u64) -> World {
     world
 }
 
-fn cut_everywhere(seed: u64, begin: fn() -> World) {
+fn cut_everywhere(seed: u64, begin: fn() -> Workload) {
     let whole = SimFs::new(seed);
     run_in(begin(), &whole, seed);
     let operations = whole.operations();
@@ -44,7 +44,7 @@ fn cut_everywhere(seed: u64, begin: fn() -> World) {
     });
 }
 
-fn cut_at(n: u64, seed: u64, begin: fn() -> World) {
+fn cut_at(n: u64, seed: u64, begin: fn() -> Workload) {
     let fs = SimFs::new(seed);
     fs.inject(Fault::PowerAfter(n));
     let world = run_in(begin(), &fs, seed);
@@ -62,44 +62,44 @@ fn cut_at(n: u64, seed: u64, begin: fn() -> World) {
 
 #[test]
 fn power_cut_at_every_operation_of_the_first_workload() {
-    cut_everywhere(1, World::default);
+    cut_everywhere(1, Workload::default);
 }
 
 #[test]
 fn power_cut_at_every_operation_of_the_second_workload() {
-    cut_everywhere(2, World::default);
+    cut_everywhere(2, Workload::default);
 }
 
 #[test]
 fn power_cut_at_every_operation_of_the_third_workload() {
-    cut_everywhere(3, World::default);
+    cut_everywhere(3, Workload::default);
 }
 
 #[test]
 fn power_cut_at_every_operation_with_entries_larger_than_a_file() {
     for seed in [21, 22] {
-        cut_everywhere(seed, World::with_large_entries);
+        cut_everywhere(seed, Workload::with_large_entries);
     }
 }
 
 #[test]
 fn power_cut_at_every_operation_while_large_writes_go_straight_to_their_segments() {
     for seed in [31, 32] {
-        cut_everywhere(seed, World::that_places);
+        cut_everywhere(seed, Workload::with_bypass);
     }
 }
 
 #[test]
-fn and_with_entries_larger_than_a_file() {
-    cut_everywhere(33, World::that_places_large_entries);
+fn power_cut_at_every_operation_with_the_bypass_and_large_entries() {
+    cut_everywhere(33, Workload::with_bypass_and_large_entries);
 }
 
 #[test]
 fn power_cut_during_recovery_loses_nothing_either() {
-    WAYS.into_iter().for_each(cut_during_recovery);
+    WORKLOADS.into_iter().for_each(cut_during_recovery);
 }
 
-fn cut_during_recovery(begin: fn() -> World) {
+fn cut_during_recovery(begin: fn() -> Workload) {
     let before = SimFs::new(9);
     let world = run_in(begin(), &before, 9);
     drop(before);
@@ -121,7 +121,7 @@ fn cut_during_recovery(begin: fn() -> World) {
 
 #[test]
 fn after_a_failed_sync_nothing_is_acknowledged_and_nothing_acknowledged_is_lost() {
-    let all = WAYS
+    let all = WORKLOADS
         .into_iter()
         .flat_map(|way| (1..40).map(move |n| (n, way)));
     for (n, begin) in all {
@@ -154,7 +154,7 @@ fn after_a_failed_sync_nothing_is_acknowledged_and_nothing_acknowledged_is_lost(
 /// Later writes and the checkpoint would cover up for an acknowledgement that came too early.
 #[test]
 fn power_gone_right_after_a_failed_sync_takes_nothing_acknowledged_along() {
-    let all = WAYS
+    let all = WORKLOADS
         .into_iter()
         .flat_map(|way| (1..40).map(move |n| (n, way)));
     for (n, begin) in all {
@@ -181,20 +181,20 @@ fn power_gone_right_after_a_failed_sync_takes_nothing_acknowledged_along() {
 /// the disk's own. Once that process counts on it, the next power cut must not take it away.
 #[test]
 fn what_a_start_finds_after_a_failed_sync_survives_the_next_power_cut() {
-    survives_a_failed_sync_and_a_power_cut(World::default);
+    survives_a_failed_sync_and_a_power_cut(Workload::default);
 }
 
 #[test]
-fn and_so_does_what_was_written_in_pieces() {
-    survives_a_failed_sync_and_a_power_cut(World::with_large_entries);
+fn large_entries_found_after_a_failed_sync_survive_the_next_power_cut() {
+    survives_a_failed_sync_and_a_power_cut(Workload::with_large_entries);
 }
 
 #[test]
-fn and_so_does_what_went_straight_to_its_segment() {
-    survives_a_failed_sync_and_a_power_cut(World::that_places);
+fn bypassed_entries_found_after_a_failed_sync_survive_the_next_power_cut() {
+    survives_a_failed_sync_and_a_power_cut(Workload::with_bypass);
 }
 
-fn survives_a_failed_sync_and_a_power_cut(begin: impl Fn() -> World) {
+fn survives_a_failed_sync_and_a_power_cut(begin: impl Fn() -> Workload) {
     for (n, steps) in (1..40).flat_map(|n| [(n, 0), (n, 8)]) {
         let when = format!("sync error at {n}, {steps} steps later");
         let fs = SimFs::new(8);
@@ -211,7 +211,7 @@ fn survives_a_failed_sync_and_a_power_cut(begin: impl Fn() -> World) {
         let disk = world
             .open(&fs)
             .unwrap_or_else(|e| panic!("{when}, first start: {e}"));
-        world.settle(&disk, &when);
+        world.adopt_recovered_state(&disk, &when);
         for _ in 0..steps {
             world.step(&disk, &mut rng);
         }
@@ -223,21 +223,21 @@ fn survives_a_failed_sync_and_a_power_cut(begin: impl Fn() -> World) {
 }
 
 #[test]
-fn a_full_disk_loses_nothing_and_goes_on_when_there_is_room() {
-    goes_on_when_there_is_room(World::default());
+fn a_full_disk_loses_nothing_and_resumes() {
+    resumes_when_space_is_freed(Workload::default());
 }
 
 #[test]
-fn and_so_it_does_where_entries_need_files_of_their_own() {
-    goes_on_when_there_is_room(World::with_large_entries());
+fn a_full_disk_resumes_with_large_entries() {
+    resumes_when_space_is_freed(Workload::with_large_entries());
 }
 
 #[test]
-fn and_so_it_does_where_large_writes_go_straight_to_their_segments() {
-    goes_on_when_there_is_room(World::that_places());
+fn a_full_disk_resumes_with_the_bypass() {
+    resumes_when_space_is_freed(Workload::with_bypass());
 }
 
-fn goes_on_when_there_is_room(mut world: World) {
+fn resumes_when_space_is_freed(mut world: Workload) {
     let fs = SimFs::new(4);
     let disk = world.open(&fs).unwrap();
     let mut rng = Rng(4);
@@ -303,10 +303,10 @@ fn a_file_that_one_entry_made_longer_goes_with_the_next_checkpoint() {
 
 #[test]
 fn a_flipped_bit_is_never_served_and_never_a_panic() {
-    WAYS.into_iter().for_each(flip_bits);
+    WORKLOADS.into_iter().for_each(flip_bits);
 }
 
-fn flip_bits(begin: fn() -> World) {
+fn flip_bits(begin: fn() -> Workload) {
     let clean = SimFs::new(7);
     let world = run_in(begin(), &clean, 7);
     let files = clean.files();
@@ -323,7 +323,7 @@ fn flip_bits(begin: fn() -> World) {
         fs.flip_bit(file, rng.below(len) as u64, rng.below(8) as u8);
         // Refusing to open or fencing a log is acceptable, but serving wrong bytes is not.
         if let Ok(disk) = open(&fs) {
-            world.check_no_lies(
+            world.check_served_entries(
                 &disk,
                 &format!("round {round}, a bit of {} flipped", file.display()),
             );
@@ -340,7 +340,7 @@ fn random_files_are_refused_and_never_a_panic() {
         fs.reboot();
         let files = fs.files();
         let file = &files[rng.below(files.len())];
-        crate::common::scribble(&fs, file, &mut rng);
+        crate::common::corrupt_randomly(&fs, file, &mut rng);
         if let Ok(disk) = open(&fs) {
             for key in disk.logs() {
                 crate::common::read_everything(&disk, key);
@@ -374,7 +374,7 @@ fn a_folder_of_another_kind_or_version_is_refused_with_what_to_do() {
 fn a_log_deleted_before_the_checkpoint_does_not_stop_the_disk() {
     let fs = SimFs::new(3);
     let disk = open(&fs).unwrap();
-    let mut world = World::default();
+    let mut world = Workload::default();
     let mut rng = Rng(3);
     for _ in 0..20 {
         world.step(&disk, &mut rng);

@@ -2,15 +2,15 @@
 //! corrupt one is rebuilt. Its new data must survive, whenever the old files are removed and
 //! however often a restart repeats the deletion.
 
-use crate::common::offer::Offer;
+use crate::common::transfer::Transfer;
 use crate::common::{ROOT, append_one, key, log_options, open, overwrite};
 use logd_storage::vfs::{Fault, SimFs, Vfs};
-use logd_storage::{Disk, Done, Kind, Log};
+use logd_storage::{Disk, DoneCallback, Log, LogEntryKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-fn nothing() -> Done {
+fn ignore_result() -> DoneCallback {
     Box::new(|_| {})
 }
 
@@ -81,7 +81,7 @@ fn delete_behind_other_work(fs: &SimFs, disk: &Disk) {
 fn old_files_go_before(turn: usize, checkpoint: bool, damaged: bool) -> bool {
     let when = format!("before piece {turn}, checkpoint {checkpoint}, damaged {damaged}");
     let fs = SimFs::new(turn as u64 + 1);
-    let offer = Offer::sample(0, 2);
+    let transfer = Transfer::sample(0, 2);
     let mut disk = open(&fs).unwrap();
     (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
     disk.checkpoint().unwrap();
@@ -97,16 +97,16 @@ fn old_files_go_before(turn: usize, checkpoint: bool, damaged: bool) -> bool {
     assert!(!old.is_empty(), "{when}: they are gone already");
     let again = log(&disk);
     let mut came = false;
-    let files = offer.copy(&again, |piece| {
-        if piece == turn {
+    let files = transfer.copy(&again, |chunk| {
+        if chunk == turn {
             pump(&disk);
             came = true;
         }
     });
     let files = files.unwrap_or_else(|e| panic!("{when}: {e}"));
-    offer.install(&again, files, nothing()).unwrap();
+    transfer.install(&again, files, ignore_result()).unwrap();
     pump(&disk);
-    assert_eq!(again.bounds().purged, Some(offer.upto), "{when}");
+    assert_eq!(again.bounds().purged, Some(transfer.upto), "{when}");
     let left = files_of_log(&fs);
     assert!(old.iter().all(|f| !left.contains(f)), "{when}: {left:?}");
     if checkpoint {
@@ -130,13 +130,13 @@ fn files_that_arrive_while_the_old_ones_go_stay() {
 
 /// The log's contents after each submitted operation, and how many operations are acknowledged.
 #[derive(Default)]
-struct Told {
+struct History {
     states: Vec<Vec<u8>>,
     acknowledged: Arc<AtomicUsize>,
 }
 
-impl Told {
-    fn ask(&mut self, state: Vec<u8>) -> Done {
+impl History {
+    fn submit(&mut self, state: Vec<u8>) -> DoneCallback {
         self.states.push(state);
         let (number, acknowledged) = (self.states.len(), self.acknowledged.clone());
         Box::new(move |result| {
@@ -155,30 +155,37 @@ impl Told {
 }
 
 /// Leaves every second entry of the base; the log holds `left` then.
-fn compact(log: &Log, left: Vec<u8>, told: &mut Told) -> Option<()> {
+fn compact(log: &Log, left: Vec<u8>, history: &mut History) -> Option<()> {
     let group = log.base_segments();
     let mut rewriter = log.rewriter(&group).ok()?;
     for segment in &group {
         for entry in segment.entries().ok()? {
-            let (row, bytes) = entry.ok()?;
-            if row.kind == Kind::Data && row.index % 2 == 0 {
-                rewriter.push(&row, &bytes, row.max_timestamp).ok()?;
+            let (index_entry, bytes) = entry.ok()?;
+            if index_entry.kind == LogEntryKind::Data && index_entry.index % 2 == 0 {
+                rewriter
+                    .push(&index_entry, &bytes, index_entry.max_timestamp)
+                    .ok()?;
             }
         }
     }
-    rewriter.swap(true, told.ask(left)).ok()
+    rewriter.swap(true, history.submit(left)).ok()
 }
 
 /// Deletes a log three times, and recreates it from a leader's files or from entries that are then
 /// compacted. Returns `None` if the power failed. The seed decides when a checkpoint is taken.
-fn lives(disk: &Disk, seed: u64, offers: &[Offer], told: &mut Told) -> Option<()> {
+fn delete_and_recreate(
+    disk: &Disk,
+    seed: u64,
+    transfers: &[Transfer],
+    history: &mut History,
+) -> Option<()> {
     let mut moment = 0;
     let mut perhaps_checkpoint = || {
         moment += 1;
         (moment != seed || disk.checkpoint().is_ok()).then_some(())
     };
-    for (life, offer) in offers.iter().enumerate() {
-        let deleted = told.ask(Vec::new());
+    for (incarnation, transfer) in transfers.iter().enumerate() {
+        let deleted = history.submit(Vec::new());
         disk.delete_log(key(0)).ok()?;
         deleted(Ok(()));
         perhaps_checkpoint()?;
@@ -186,21 +193,23 @@ fn lives(disk: &Disk, seed: u64, offers: &[Offer], told: &mut Told) -> Option<()
         log.set_floor(0);
         let whole = |step: usize| -> Vec<u8> {
             let kept = (0..24u64).step_by(step);
-            kept.flat_map(|i| vec![((life as u64 + 2) * 16 + i) as u8; 700])
+            kept.flat_map(|i| vec![((incarnation as u64 + 2) * 16 + i) as u8; 700])
                 .collect()
         };
-        if life % 2 == 0 {
-            let files = offer.copy(&log, |_| {}).ok()?;
-            offer.install(&log, files, told.ask(whole(1))).ok()?;
+        if incarnation % 2 == 0 {
+            let files = transfer.copy(&log, |_| {}).ok()?;
+            transfer
+                .install(&log, files, history.submit(whole(1)))
+                .ok()?;
         } else {
-            let entries = offer.entries.clone();
-            log.append(entries, told.ask(whole(1))).ok()?;
+            let entries = transfer.entries.clone();
+            log.append(entries, history.submit(whole(1))).ok()?;
             log.roll();
             pump(disk);
-            log.purge_to(offer.upto, told.ask(whole(1))).ok()?;
+            log.purge_to(transfer.upto, history.submit(whole(1))).ok()?;
         }
         perhaps_checkpoint()?;
-        compact(&log, whole(2), told)?;
+        compact(&log, whole(2), history)?;
         disk.pump();
         perhaps_checkpoint()?;
     }
@@ -209,23 +218,24 @@ fn lives(disk: &Disk, seed: u64, offers: &[Offer], told: &mut Told) -> Option<()
 
 #[test]
 fn power_may_go_at_any_step_of_a_log_that_is_deleted_again_and_again() {
-    let offers: Vec<Offer> = (2..5).map(|term| Offer::sample(0, term)).collect();
+    let transfers: Vec<Transfer> = (2..5).map(|term| Transfer::sample(0, term)).collect();
     for seed in 0..10 {
         for n in 1.. {
             let when = format!("checkpoint {seed}, power cut at {n}");
             let fs = SimFs::new(seed * 1_000 + n);
-            let mut told = Told::default();
+            let mut history = History::default();
             let disk = open(&fs).unwrap();
             append_one(&log(&disk), 1, 700);
             disk.checkpoint().unwrap();
-            told.ask(records(&log(&disk)))(Ok(()));
+            history.submit(records(&log(&disk)))(Ok(()));
             fs.inject(Fault::PowerAfter(n));
-            let done = lives(&disk, seed, &offers, &mut told).is_some() && fs.has_power();
+            let done = delete_and_recreate(&disk, seed, &transfers, &mut history).is_some()
+                && fs.has_power();
             drop(disk);
             fs.reboot();
             let found = restarts(&fs, &when);
             assert!(
-                told.allows(&found),
+                history.allows(&found),
                 "{when}: {} bytes are none of what may be there",
                 found.len()
             );
@@ -284,15 +294,15 @@ fn on_a_full_disk_the_old_files_go_from_between_the_new_ones() {
     (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
     disk.checkpoint().unwrap();
     delete_behind_other_work(&fs, &disk);
-    let offer = Offer::sample(0, 2);
+    let transfer = Transfer::sample(0, 2);
     let again = log(&disk);
-    let files = offer.copy(&again, |_| {}).unwrap();
+    let files = transfer.copy(&again, |_| {}).unwrap();
     let old = files_of_log(&fs).len();
     fs.inject(Fault::Space(0));
     pump(&disk);
     assert!(files_of_log(&fs).len() < old, "they gave their space back");
     fs.inject(Fault::Space(1 << 30));
-    offer.install(&again, files, nothing()).unwrap();
+    transfer.install(&again, files, ignore_result()).unwrap();
     pump(&disk);
     assert_eq!(records(&again).len(), 24 * 700);
 }

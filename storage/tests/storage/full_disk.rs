@@ -1,7 +1,7 @@
 //! A disk that fills up and regains space. Nothing waits forever, and operations that free space
 //! need none.
 
-use crate::common::{ROOT, Rng, World, append_one, disk_options, key, log_options, open};
+use crate::common::{ROOT, Rng, Workload, append_one, disk_options, key, log_options, open};
 use logd_storage::vfs::{Fault, RealFs, SimFs, Vfs};
 use logd_storage::{Disk, DiskOptions, EntryId, Log, Pump, ReadError, WriteError};
 use std::path::Path;
@@ -45,19 +45,19 @@ fn with_threads(fs: &SimFs) -> Disk {
 }
 
 #[test]
-fn the_last_operation_before_the_disk_was_full_is_done_when_there_is_room() {
+fn the_last_operation_on_a_full_disk_completes_when_space_is_freed() {
     let fs = SimFs::new(1);
     fs.inject(Fault::Space(1_000));
     let disk = with_threads(&fs);
     let log = disk.open_log(key(0), log_options()).unwrap();
-    let (tell, told) = mpsc::channel();
-    let done = Box::new(move |r: std::io::Result<()>| tell.send(r.is_ok()).unwrap());
+    let (sender, receiver) = mpsc::channel();
+    let done = Box::new(move |r: std::io::Result<()>| sender.send(r.is_ok()).unwrap());
     // A vote, because no copy follows it that would clear the disk's full flag.
     log.save_vote(b"vote".as_slice().into(), done).unwrap();
-    assert!(told.recv_timeout(Duration::from_millis(300)).is_err());
+    assert!(receiver.recv_timeout(Duration::from_millis(300)).is_err());
     assert!(!disk.space().accepting);
     fs.inject(Fault::Space(1 << 30));
-    assert_eq!(told.recv_timeout(DEADLINE), Ok(true));
+    assert_eq!(receiver.recv_timeout(DEADLINE), Ok(true));
     assert!(disk.space().accepting, "the doors are told");
 }
 
@@ -90,12 +90,12 @@ fn the_first_write_after_a_start_needs_no_space_for_another_wal_file() {
     for crashes in [false, true] {
         let disk = open(&stopped_and_full(crashes)).unwrap();
         let log = disk.open_log(key(0), log_options()).unwrap();
-        let (tell, told) = mpsc::channel();
-        let done = Box::new(move |r: std::io::Result<()>| tell.send(r.is_ok()).unwrap());
+        let (sender, receiver) = mpsc::channel();
+        let done = Box::new(move |r: std::io::Result<()>| sender.send(r.is_ok()).unwrap());
         log.save_vote(b"vote".as_slice().into(), done).unwrap();
         disk.pump_maintenance(Duration::MAX);
         while disk.pump() {}
-        assert_eq!(told.try_recv(), Ok(true), "after a crash: {crashes}");
+        assert_eq!(receiver.try_recv(), Ok(true), "after a crash: {crashes}");
         assert_eq!(log.bounds().end_offset, 1);
     }
 }
@@ -109,12 +109,12 @@ fn a_start_without_a_reserve_does_not_count_on_the_space_for_its_first_wal_file(
     let disk = open(&fs).unwrap();
     leave_less_space_than_a_wal_file(&fs);
     let log = disk.open_log(key(0), log_options()).unwrap();
-    let (tell, told) = mpsc::channel();
-    let done = Box::new(move |r: std::io::Result<()>| tell.send(r.is_ok()).unwrap());
+    let (sender, receiver) = mpsc::channel();
+    let done = Box::new(move |r: std::io::Result<()>| sender.send(r.is_ok()).unwrap());
     log.save_vote(b"vote".as_slice().into(), done).unwrap();
     disk.pump_maintenance(Duration::MAX);
     while disk.pump() {}
-    assert_eq!(told.try_recv(), Ok(true));
+    assert_eq!(receiver.try_recv(), Ok(true));
 }
 
 #[test]
@@ -122,10 +122,10 @@ fn a_start_with_threads_needs_no_space_for_another_wal_file_either() {
     for crashes in [false, true].repeat(10) {
         let disk = with_threads(&stopped_and_full(crashes));
         let log = disk.open_log(key(0), log_options()).unwrap();
-        let (tell, told) = mpsc::channel();
-        let done = Box::new(move |r: std::io::Result<()>| tell.send(r.is_ok()).unwrap());
+        let (sender, receiver) = mpsc::channel();
+        let done = Box::new(move |r: std::io::Result<()>| sender.send(r.is_ok()).unwrap());
         log.save_vote(b"vote".as_slice().into(), done).unwrap();
-        let outcome = told.recv_timeout(DEADLINE);
+        let outcome = receiver.recv_timeout(DEADLINE);
         assert_eq!(outcome, Ok(true), "after a crash: {crashes}");
         assert_eq!(log.bounds().end_offset, 1);
     }
@@ -137,7 +137,7 @@ fn a_power_cut_at_any_step_of_a_start_on_a_full_disk_loses_nothing() {
     for seed in 1..=4 {
         for step in 1.. {
             let when = format!("seed {seed}, step {step}");
-            let (fs, mut rng, mut world) = (SimFs::new(seed), Rng(seed), World::default());
+            let (fs, mut rng, mut world) = (SimFs::new(seed), Rng(seed), Workload::default());
             let disk = open(&fs).unwrap();
             for _ in 0..30 {
                 assert!(world.step(&disk, &mut rng), "{when}");
@@ -168,14 +168,14 @@ fn a_power_cut_at_any_step_of_a_start_on_a_full_disk_loses_nothing() {
 }
 
 #[test]
-fn the_last_copy_before_the_disk_was_full_is_done_when_there_is_room() {
+fn the_last_copy_on_a_full_disk_completes_when_space_is_freed() {
     let fs = SimFs::new(1);
     let disk = with_threads(&fs);
     let log = disk.open_log(key(0), log_options()).unwrap();
-    let (tell, told) = mpsc::channel();
-    let done = Box::new(move |r: std::io::Result<()>| tell.send(r.is_ok()).unwrap());
+    let (sender, receiver) = mpsc::channel();
+    let done = Box::new(move |r: std::io::Result<()>| sender.send(r.is_ok()).unwrap());
     log.save_vote(b"vote".as_slice().into(), done).unwrap();
-    told.recv_timeout(DEADLINE).unwrap();
+    receiver.recv_timeout(DEADLINE).unwrap();
     wait_for_next_wal_file(&fs);
     fs.inject(Fault::Space(used(&fs)));
     append_one(&log, 1, 1_000);
@@ -231,7 +231,7 @@ fn retention_and_deletion_give_space_back_to_copies_that_wait_for_it() {
 }
 
 #[test]
-fn a_deletion_that_finds_no_room_is_known_until_it_is_durable() {
+fn a_deletion_on_a_full_disk_is_pending_until_it_is_durable() {
     let fs = SimFs::new(1);
     let disk = open(&fs).unwrap();
     let log = disk.open_log(key(0), log_options()).unwrap();
@@ -243,11 +243,14 @@ fn a_deletion_that_finds_no_room_is_known_until_it_is_durable() {
     fs.inject(Fault::Space(used(&fs)));
     for _ in 0..2 {
         assert_eq!(disk.delete_log(key(0)), Err(WriteError::NoSpace));
-        assert_eq!((disk.logs(), disk.leaving()), (vec![], vec![key(0)]));
+        assert_eq!(
+            (disk.logs(), disk.pending_deletions()),
+            (vec![], vec![key(0)])
+        );
     }
     fs.inject(Fault::Space(1 << 30));
     disk.delete_log(key(0)).unwrap();
-    assert_eq!(disk.leaving(), []);
+    assert_eq!(disk.pending_deletions(), []);
     drop(disk);
     fs.reboot();
     assert_eq!(open(&fs).unwrap().logs(), []);
@@ -260,7 +263,7 @@ fn descriptors_that_run_out_for_a_while_end_nothing_and_lose_nothing() {
         let fs = SimFs::new(seed);
         let disk = open(&fs).unwrap();
         let mut rng = Rng(seed);
-        let mut world = World::default();
+        let mut world = Workload::default();
         for step in 0..90 {
             // Gone for ten steps of every thirty, in which segments, files of the log and checkpoints come due.
             fs.inject(Fault::Descriptors(step % 30 >= 20));
@@ -342,7 +345,7 @@ fn segments_that_wait_for_their_sync_do_not_take_every_descriptor() {
 
 /// What was compacted last is then in the write-ahead log alone.
 #[test]
-fn a_base_that_a_restart_finds_no_room_to_copy_is_not_damaged_and_is_read_when_there_is_room() {
+fn a_base_that_recovery_cannot_copy_is_readable_once_space_is_freed() {
     let fs = SimFs::new(1);
     let disk = open(&fs).unwrap();
     let log = disk.open_log(key(0), log_options()).unwrap();
@@ -365,8 +368,8 @@ fn a_base_that_a_restart_finds_no_room_to_copy_is_not_damaged_and_is_read_when_t
     }
     // Space for the files that a start writes itself, and for nothing else.
     let full = used(&fs);
-    let disk = (0..1_000).step_by(8).find_map(|room| {
-        fs.inject(Fault::Space(full + room));
+    let disk = (0..1_000).step_by(8).find_map(|extra| {
+        fs.inject(Fault::Space(full + extra));
         open(&fs).ok()
     });
     let disk = disk.unwrap();

@@ -1,21 +1,23 @@
 //! The offline inspector: it writes nothing, finds whatever recovery or a read would refuse, and shows what is
 //! there.
 
-use crate::common::damage::{Files, SEEDS, apply, damage, disk_of, files_of, made};
-use crate::common::{ROOT, World, append_one, key, log_options, open, read};
-use logd_storage::inspect::{Change, Directory, Finding, IfRunning, Place, Severity, Verified};
+use crate::common::damage::{Files, SEEDS, apply, damage, disk_of, files_of, fixture};
+use crate::common::{ROOT, Workload, append_one, key, log_options, open, read};
+use logd_storage::inspect::{
+    DataDirectory, Finding, IfRunning, LogChange, PayloadSource, Severity, VerifyStats,
+};
 use logd_storage::vfs::{SimFs, Vfs};
-use logd_storage::{Disk, Entry, EntryId, Kind, OpenError};
+use logd_storage::{Disk, Entry, EntryId, LogEntryKind, OpenError};
 use proptest::prelude::*;
 use std::path::Path;
 use std::sync::Arc;
 
-fn directory(fs: &SimFs) -> Directory {
+fn directory(fs: &SimFs) -> DataDirectory {
     let fs: Arc<dyn Vfs> = Arc::new(fs.clone());
-    Directory::open(fs, Path::new(ROOT), IfRunning::Refuse).unwrap()
+    DataDirectory::open(fs, Path::new(ROOT), IfRunning::Refuse).unwrap()
 }
 
-fn verify(fs: &SimFs) -> (Verified, Vec<Finding>) {
+fn verify(fs: &SimFs) -> (VerifyStats, Vec<Finding>) {
     let mut findings = Vec::new();
     let done = directory(fs).verify(&mut |_| None, &mut |f| findings.push(f));
     (done, findings)
@@ -29,16 +31,16 @@ fn damages(findings: &[Finding]) -> Vec<&Finding> {
 #[test]
 fn what_nobody_damaged_has_no_findings_and_nothing_is_written() {
     for n in 0..SEEDS {
-        let fs = disk_of(&made(n).files);
+        let fs = disk_of(&fixture(n).files);
         let before = fs.operations();
         let (done, findings) = verify(&fs);
         assert!(damages(&findings).is_empty(), "workload {n}: {findings:#?}");
         assert!(
-            done.logs > 0 && done.rows > 10 && done.segments > 3,
+            done.logs > 0 && done.entry_count > 10 && done.segments > 3,
             "{done:?}"
         );
         assert_eq!(fs.operations(), before, "nothing is written");
-        assert!(made(n).files == files_of(&fs));
+        assert!(fixture(n).files == files_of(&fs));
     }
 }
 
@@ -46,8 +48,8 @@ fn what_nobody_damaged_has_no_findings_and_nothing_is_written() {
 fn a_log_is_read_as_recovery_would_open_it() {
     let mut compared = 0;
     for n in 0..SEEDS {
-        let (untouched, recovered) = (disk_of(&made(n).files), disk_of(&made(n).files));
-        let disk = World::default().open(&recovered).unwrap();
+        let (untouched, recovered) = (disk_of(&fixture(n).files), disk_of(&fixture(n).files));
+        let disk = Workload::default().open(&recovered).unwrap();
         for key in disk.logs() {
             let log = disk.open_log(key, log_options()).unwrap();
             let contents = directory(&untouched).read_log(key).unwrap();
@@ -59,12 +61,12 @@ fn a_log_is_read_as_recovery_would_open_it() {
             let end = bounds.last.map_or(0, |id| id.index + 1);
             let entries =
                 (first..end).flat_map(|index| log.entries(index, index + 1, usize::MAX).unwrap());
-            let entries = entries.filter(|entry| entry.kind == Kind::Data);
+            let entries = entries.filter(|entry| entry.kind == LogEntryKind::Data);
             let expected: Vec<_> = entries.map(|e| (e.id, [e.head, e.body].concat())).collect();
             let read = contents
                 .entries
                 .range(first..)
-                .map(|(_, (row, payload))| (row.id(), payload.to_vec()));
+                .map(|(_, (index_entry, payload))| (index_entry.id(), payload.to_vec()));
             assert!(
                 read.eq(expected.iter().cloned()),
                 "workload {n}, log {}",
@@ -81,9 +83,9 @@ fn a_directory_in_use_is_refused_unless_the_caller_insists() {
     let fs = SimFs::new(1);
     let disk = open(&fs).unwrap();
     let shared: Arc<dyn Vfs> = Arc::new(fs.clone());
-    let refused = Directory::open(shared.clone(), Path::new(ROOT), IfRunning::Refuse);
+    let refused = DataDirectory::open(shared.clone(), Path::new(ROOT), IfRunning::Refuse);
     assert!(matches!(refused, Err(OpenError::Locked { .. })));
-    let anyway = Directory::open(shared, Path::new(ROOT), IfRunning::ReadAnyway).unwrap();
+    let anyway = DataDirectory::open(shared, Path::new(ROOT), IfRunning::ReadAnyway).unwrap();
     assert!(anyway.is_running());
     drop(disk);
     assert!(!directory(&fs).is_running());
@@ -93,8 +95,8 @@ fn a_directory_in_use_is_refused_unless_the_caller_insists() {
 fn on_a_real_disk_a_lock_is_seen_and_not_made() {
     let dir = tempfile::tempdir().unwrap();
     let fs: Arc<dyn Vfs> = Arc::new(logd_storage::vfs::RealFs);
-    let look = || Directory::open(fs.clone(), dir.path(), IfRunning::Refuse);
-    assert!(look().is_ok());
+    let open_directory = || DataDirectory::open(fs.clone(), dir.path(), IfRunning::Refuse);
+    assert!(open_directory().is_ok());
     assert!(!dir.path().join("LOCK").exists());
     let disk = Disk::open(
         fs.clone(),
@@ -103,9 +105,9 @@ fn on_a_real_disk_a_lock_is_seen_and_not_made() {
         &|_| {},
     )
     .unwrap();
-    assert!(matches!(look(), Err(OpenError::Locked { .. })));
+    assert!(matches!(open_directory(), Err(OpenError::Locked { .. })));
     drop(disk);
-    assert!(look().is_ok());
+    assert!(open_directory().is_ok());
 }
 
 #[test]
@@ -137,13 +139,13 @@ fn a_dump_tells_what_was_written() {
     assert!(matches!(
         changes[..],
         [
-            (false, Change::Entry { .. }),
-            (false, Change::Entry { .. }),
-            (false, Change::Entry { .. }),
-            (true, Change::Entry { .. }),
+            (false, LogChange::Entry { .. }),
+            (false, LogChange::Entry { .. }),
+            (false, LogChange::Entry { .. }),
+            (true, LogChange::Entry { .. }),
             (
                 true,
-                Change::Truncate {
+                LogChange::Truncate {
                     keep: Some(1),
                     end_offset: Some(2)
                 }
@@ -153,20 +155,23 @@ fn a_dump_tells_what_was_written() {
     assert_eq!(dir.log_folders().unwrap(), [key(0)]);
     let segments = dir.segments(key(0)).unwrap();
     let segment = dir.segment(&segments[0].with_extension("log")).unwrap();
-    let rows: Vec<u64> = segment.valid_rows().map(|r| r.row.index).collect();
-    assert_eq!(rows, [0, 1, 2, 3], "what was cut is still in the file");
-    let row = segment.valid_rows().nth(2).unwrap().row;
-    assert_eq!(segment.payload(&row).unwrap(), vec![3; 100]);
+    let indexes: Vec<u64> = segment
+        .valid_index_entries()
+        .map(|r| r.index_entry.index)
+        .collect();
+    assert_eq!(indexes, [0, 1, 2, 3], "what was cut is still in the file");
+    let index_entry = segment.valid_index_entries().nth(2).unwrap().index_entry;
+    assert_eq!(segment.payload(&index_entry).unwrap(), vec![3; 100]);
 }
 
 #[test]
 fn a_complaint_of_the_caller_is_a_finding_at_the_payload() {
-    let fs = disk_of(&made(1).files);
+    let fs = disk_of(&fixture(1).files);
     let (mut findings, mut seen) = (Vec::new(), 0);
     directory(&fs).verify(
         &mut |payload| {
             seen += 1;
-            (payload.place == Place::Segment && payload.row.position == 0)
+            (payload.source == PayloadSource::Segment && payload.index_entry.position == 0)
                 .then(|| "not a batch".to_owned())
         },
         &mut |f| findings.push(f),
@@ -181,7 +186,7 @@ fn a_complaint_of_the_caller_is_a_finding_at_the_payload() {
 
 #[test]
 fn a_damaged_payload_is_found_by_file_and_position() {
-    let fs = disk_of(&made(1).files);
+    let fs = disk_of(&fixture(1).files);
     let mut files = fs.files().into_iter();
     let log = files
         .find(|f| f.to_string_lossy().ends_with(".log"))
@@ -247,7 +252,7 @@ fn a_missing_log_file_of_a_segment_without_records_is_found() {
     let disk = open(&fs).unwrap();
     let blank = Entry {
         id: EntryId { term: 1, index: 0 },
-        kind: Kind::Control(0),
+        kind: LogEntryKind::Control(0),
         base_offset: 0,
         records: 0,
         max_timestamp: -1,
@@ -272,7 +277,7 @@ proptest! {
         made_by in 0..SEEDS,
         damages_made in prop::collection::vec((any::<prop::sample::Index>(), damage()), 1..3),
     ) {
-        let mut files = made(made_by).files.clone();
+        let mut files = fixture(made_by).files.clone();
         for (which, damage) in &damages_made {
             apply(&mut files, which.index(1 << 20), damage);
         }

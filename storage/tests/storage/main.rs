@@ -10,12 +10,12 @@ mod common;
 
 mod age;
 mod base;
+mod bypass;
 mod crash;
 mod deletion;
 mod full_disk;
 mod inspect;
 mod model;
-mod placed;
 mod recovery;
 mod repeated_power_cuts;
 mod restart;

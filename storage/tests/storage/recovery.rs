@@ -1,15 +1,15 @@
 //! Recovery of corrupted directories. A directory that opens serves only what was written, and
 //! corruption counts as a torn tail only where a power cut could have caused it.
 
-use crate::common::damage::{Files, SEEDS, apply, damage, disk_of, files_of, made};
-use crate::common::{Held, World, append_one, key, log_options, open, read};
+use crate::common::damage::{Files, SEEDS, apply, damage, disk_of, files_of, fixture};
+use crate::common::{LogSnapshot, Workload, append_one, key, log_options, open, read};
 use logd_storage::vfs::{SimFs, Vfs};
 use logd_storage::{Disk, OpenError};
 use proptest::prelude::*;
 use std::path::PathBuf;
 
 /// The contents of every log; `None` for one that is fenced or corrupt.
-fn look(disk: &Disk, world: &World, when: &str) -> Vec<Option<Held>> {
+fn read_logs(disk: &Disk, world: &Workload, when: &str) -> Vec<Option<LogSnapshot>> {
     world
         .logs()
         .map(|n| {
@@ -27,7 +27,7 @@ fn look(disk: &Disk, world: &World, when: &str) -> Vec<Option<Held>> {
         .collect()
 }
 
-fn check(files: &Files, world: &World, when: &str) {
+fn check(files: &Files, world: &Workload, when: &str) {
     let fs = disk_of(files);
     let disk = match open(&fs) {
         Ok(disk) => disk,
@@ -39,10 +39,10 @@ fn check(files: &Files, world: &World, when: &str) {
     };
     while disk.pump() {}
     assert_eq!(disk.space().poisoned, None, "{when}");
-    let first = look(&disk, world, when);
+    let first = read_logs(&disk, world, when);
     drop(disk);
     let disk = open(&fs).unwrap_or_else(|e| panic!("{when}, opened once: {e}"));
-    let second = look(&disk, world, when);
+    let second = read_logs(&disk, world, when);
     assert_eq!(first, second, "{when}: a second recovery changed something");
 }
 
@@ -53,7 +53,7 @@ proptest! {
         made_by in 0..SEEDS,
         damages in prop::collection::vec((any::<prop::sample::Index>(), damage()), 1..4),
     ) {
-        let made = made(made_by);
+        let made = fixture(made_by);
         let mut files = made.files.clone();
         for (which, damage) in &damages {
             if !files.is_empty() {
@@ -67,15 +67,15 @@ proptest! {
 #[test]
 fn what_nobody_damaged_opens_whole() {
     for n in 0..SEEDS {
-        let disk = open(&disk_of(&made(n).files)).unwrap();
-        made(n).world.check(&disk, &format!("workload {n}"));
+        let disk = open(&disk_of(&fixture(n).files)).unwrap();
+        fixture(n).world.check(&disk, &format!("workload {n}"));
     }
 }
 
 #[test]
 fn small_files_that_became_large_are_damaged() {
     for name in ["disk", "format", "checkpoint"] {
-        let mut files = made(1).files.clone();
+        let mut files = fixture(1).files.clone();
         let path = PathBuf::from(crate::common::ROOT).join(name);
         files.insert(path.clone(), vec![7; 2 << 20]);
         let refused = open(&disk_of(&files)).unwrap_err();
@@ -124,7 +124,7 @@ fn damage_in_the_last_group_is_a_torn_tail_and_cut() {
 }
 
 #[test]
-fn damage_in_an_earlier_group_is_said_by_file_and_position() {
+fn damage_in_an_earlier_group_is_reported_by_file_and_position() {
     for n in 1..5 {
         for at in [20, 100, 700] {
             let (fs, wal) = with_damage_in_group(n, at);
@@ -144,7 +144,7 @@ fn damage_in_an_earlier_group_is_said_by_file_and_position() {
 
 #[test]
 fn a_missing_middle_file_is_damage() {
-    let made = made(0);
+    let made = fixture(0);
     let wal: Vec<&PathBuf> = made
         .files
         .keys()

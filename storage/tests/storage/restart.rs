@@ -1,10 +1,10 @@
 //! Restarts at moments that could lose entries or a whole disk.
 
 use crate::common::{
-    ROOT, Rng, World, append_one, disk_options, key, log_options, open, overwrite, read,
+    ROOT, Rng, Workload, append_one, disk_options, key, log_options, open, overwrite, read,
 };
 use logd_storage::vfs::{Fault, SimFs, Vfs};
-use logd_storage::{Captured, Disk, EntryId, Log, OpenError, StateSource};
+use logd_storage::{CapturedState, Disk, EntryId, Log, OpenError, StateSource};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,7 @@ fn append(log: &Log, count: usize) {
     }
 }
 
-fn nothing() -> logd_storage::Done {
+fn ignore_result() -> logd_storage::DoneCallback {
     Box::new(|_| {})
 }
 
@@ -41,11 +41,11 @@ fn power_fails_again_and_again_and_work_goes_on_between() {
     for seed in 1..60 {
         let fs = SimFs::new(seed);
         let mut rng = Rng(seed);
-        let mut world = World::default();
+        let mut world = Workload::default();
         for round in 0..6 {
             let when = format!("seed {seed}, round {round}");
             let disk = open(&fs).unwrap_or_else(|e| panic!("{when}: {e}"));
-            world.settle(&disk, &when);
+            world.adopt_recovered_state(&disk, &when);
             fs.inject(Fault::PowerAfter(1 + rng.below(60) as u64));
             while world.step(&disk, &mut rng) {}
             drop(disk);
@@ -101,7 +101,8 @@ fn files_that_a_later_purge_removed_are_not_needed_to_replay_an_earlier_one() {
     append(&l, 30);
     disk.checkpoint().unwrap();
     for index in [10, 25] {
-        l.purge_to(EntryId { term: 1, index }, nothing()).unwrap();
+        l.purge_to(EntryId { term: 1, index }, ignore_result())
+            .unwrap();
         pump(&disk);
     }
     let held = read(&l).unwrap();
@@ -118,10 +119,10 @@ fn files_that_a_later_truncation_removed_are_not_needed_to_replay_an_earlier_one
     let l = log(&disk);
     append(&l, 30);
     disk.checkpoint().unwrap();
-    l.truncate_after(Some(25), nothing()).unwrap();
+    l.truncate_after(Some(25), ignore_result()).unwrap();
     append(&l, 2);
     pump(&disk);
-    l.truncate_after(Some(10), nothing()).unwrap();
+    l.truncate_after(Some(10), ignore_result()).unwrap();
     append(&l, 2);
     pump(&disk);
     let (held, bounds) = (read(&l).unwrap(), l.bounds());
@@ -143,7 +144,7 @@ fn a_snapshot_that_ended_a_fence_replaces_the_log_again_after_a_restart() {
     let l = disk.log(key(0)).unwrap();
     assert!(l.entries(0, 30, usize::MAX).is_err(), "damage is seen");
     let upto = EntryId { term: 1, index: 20 };
-    l.install_snapshot(upto, 21, b"all".as_slice().into(), None, nothing())
+    l.install_snapshot(upto, 21, b"all".as_slice().into(), None, ignore_result())
         .unwrap();
     append(&l, 2);
     pump(&disk);
@@ -178,7 +179,7 @@ fn a_log_made_anew_keeps_its_captured_state_when_the_deletion_is_replayed() {
     fs.inject(Fault::Space(1 << 30));
     let l = log(&disk);
     let upto = EntryId { term: 3, index: 7 };
-    l.install_snapshot(upto, 40, b"all".as_slice().into(), None, nothing())
+    l.install_snapshot(upto, 40, b"all".as_slice().into(), None, ignore_result())
         .unwrap();
     l.set_state_source(Arc::new(Source(upto)));
     disk.checkpoint().unwrap();
@@ -219,8 +220,8 @@ fn a_segment_that_first_met_a_full_disk_has_its_name_synced_later() {
 struct Source(EntryId);
 
 impl StateSource for Source {
-    fn capture(&self) -> Option<Captured> {
-        Some(Captured {
+    fn capture(&self) -> Option<CapturedState> {
+        Some(CapturedState {
             applied: self.0,
             state: b"newer".as_slice().into(),
         })
@@ -230,18 +231,18 @@ impl StateSource for Source {
 /// Like the broker's state sources, it holds the log whose state it supplies.
 struct Owner {
     _log: Log,
-    gone: Arc<AtomicU64>,
+    drops: Arc<AtomicU64>,
 }
 
 impl StateSource for Owner {
-    fn capture(&self) -> Option<Captured> {
+    fn capture(&self) -> Option<CapturedState> {
         None
     }
 }
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.gone.fetch_add(1, Ordering::SeqCst);
+        self.drops.fetch_add(1, Ordering::SeqCst);
     }
 }
 
@@ -254,14 +255,14 @@ fn a_deleted_log_lets_go_of_its_owner() {
     let written = log(&disk);
     append(&written, 3);
     pump(&disk);
-    let gone = Arc::new(AtomicU64::new(0));
+    let drops = Arc::new(AtomicU64::new(0));
     written.set_state_source(Arc::new(Owner {
         _log: written.clone(),
-        gone: gone.clone(),
+        drops: drops.clone(),
     }));
     drop(written);
     disk.delete_log(key(0)).unwrap();
-    assert_eq!(gone.load(Ordering::SeqCst), 1);
+    assert_eq!(drops.load(Ordering::SeqCst), 1);
 }
 
 fn refused(fs: &SimFs, path: &Path) {
@@ -389,10 +390,10 @@ fn checkpoints_under_way_lose_nothing_that_is_acknowledged_meanwhile() {
         std::thread::scope(|scope| {
             scope.spawn(|| while disk.checkpoint().is_ok() {});
             for index in 0.. {
-                let told = acknowledged.clone();
-                let done: logd_storage::Done = Box::new(move |result| {
+                let counter = acknowledged.clone();
+                let done: logd_storage::DoneCallback = Box::new(move |result| {
                     if result.is_ok() {
-                        told.fetch_max(index + 1, Ordering::SeqCst);
+                        counter.fetch_max(index + 1, Ordering::SeqCst);
                     }
                 });
                 if written
@@ -419,14 +420,14 @@ fn checkpoints_under_way_lose_nothing_that_is_acknowledged_meanwhile() {
 
 /// The crash tests rely on this for threads that outlive a simulated reboot.
 #[test]
-fn whoever_outlives_the_power_changes_nothing_on_the_disk() {
+fn a_handle_from_before_a_reboot_changes_nothing() {
     let fs = SimFs::new(1);
     let (from, to) = (Path::new("/data/from"), Path::new("/data/to"));
     let old = fs.process();
-    let create = logd_storage::vfs::Open {
+    let create = logd_storage::vfs::OpenFlags {
         write: true,
         create: true,
-        ..logd_storage::vfs::Open::default()
+        ..logd_storage::vfs::OpenFlags::default()
     };
     old.create_dir_all(Path::new("/data")).unwrap();
     old.open(from, create).unwrap().sync_data().unwrap();

@@ -2,7 +2,7 @@
 
 use crate::common::{append_one, disk_options, key, log_options};
 use logd_storage::vfs::RealFs;
-use logd_storage::{Disk, Entry, EntryId, Kind};
+use logd_storage::{Disk, Entry, EntryId, LogEntryKind};
 use std::sync::Arc;
 
 #[test]
@@ -17,7 +17,7 @@ fn a_growing_log_file_holds_exactly_the_bytes_that_a_read_returns() {
                 term: 1,
                 index: log.bounds().last.unwrap().index + 1,
             },
-            kind: Kind::Control(0),
+            kind: LogEntryKind::Control(0),
             base_offset: round,
             records: 0,
             max_timestamp: -1,

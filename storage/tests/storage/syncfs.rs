@@ -1,25 +1,25 @@
 //! Power cuts and failed syncs while dirty segments are closed, and checkpoints sync the file system.
 
-use crate::common::{ROOT, Rng, World, disk_options, open};
+use crate::common::{ROOT, Rng, Workload, disk_options, open};
 use logd_storage::vfs::{Fault, SimFs};
 use logd_storage::{Disk, DiskOptions, DiskTuning};
 use std::sync::Arc;
 
-fn run(fs: &SimFs, write_once: bool) -> World {
+fn run(fs: &SimFs, bypasses_wal: bool) -> Workload {
     let options = DiskOptions {
         open_segments_max: 1,
         ..disk_options()
     };
     let mut tuning = DiskTuning::default();
     tuning.syncfs = true;
-    let (mut world, mut rng) = (World::default(), Rng(7));
+    let (mut world, mut rng) = (Workload::default(), Rng(7));
     if let Ok(disk) = Disk::open_tuned(
         Arc::new(fs.clone()),
         ROOT.as_ref(),
         options,
         tuning,
         &|_| {},
-    ) && (!write_once || disk.write_once().is_ok())
+    ) && (!bypasses_wal || disk.enable_wal_bypass().is_ok())
     {
         for step in 1..=40 {
             if !world.step(&disk, &mut rng) || (step % 10 == 0 && disk.checkpoint().is_err()) {
@@ -34,16 +34,16 @@ fn run(fs: &SimFs, write_once: bool) -> World {
 #[test]
 fn no_power_cut_or_failed_sync_loses_an_acknowledged_entry() {
     for fault in [Fault::PowerAfter, Fault::SyncErrorOnce] {
-        for write_once in [false, true] {
+        for bypasses_wal in [false, true] {
             for n in 1.. {
                 let fs = SimFs::new(n);
                 fs.inject(fault(n));
-                let world = run(&fs, write_once);
+                let world = run(&fs, bypasses_wal);
                 let has_struck = !fs.has_power() || fs.has_failed_a_sync();
                 fs.reboot();
                 world.check(
                     &open(&fs).unwrap(),
-                    &format!("{:?}, {write_once}", fault(n)),
+                    &format!("{:?}, {bypasses_wal}", fault(n)),
                 );
                 if !has_struck {
                     assert!(world.acknowledged() > 20);

@@ -32,7 +32,7 @@ fn copied_entries_are_read_from_memory() {
     let [log, _] = two_logs(&disk);
     append_and_pump(&disk, &log, 5, ENTRY_BYTES);
     assert_eq!((disk.stats().tail_bytes, entries_in_memory(&log)), (0, 5));
-    let contents = || (read(&log).unwrap(), log.rows(1, 3, 9).unwrap());
+    let contents = || (read(&log).unwrap(), log.index_entries(1, 3, 9).unwrap());
     let cached = contents();
     assert!(!disk.pump());
     assert_eq!(entries_in_memory(&log), 0);

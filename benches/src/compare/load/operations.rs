@@ -250,7 +250,7 @@ impl OperationClient {
     async fn check_committed_offsets(&self) -> Result<()> {
         let (group, topics) = (self.name(), &self.context.topics);
         let last = self.first_offset + self.completed as i64;
-        let stored = topics.client.admin().group_offsets(&group).await?;
+        let stored = topics.client.admin().list_group_offsets(&group).await?;
         let current = stored.iter().filter(|at| at.offset == last).count();
         ensure!(
             current == topics.partition_count(),

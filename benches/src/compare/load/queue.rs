@@ -56,7 +56,7 @@ impl QueueConsumers {
         let earliest =
             BTreeMap::from([("share.auto.offset.reset".into(), Some("earliest".into()))]);
         let admin = topics.client.admin();
-        admin.alter_group_settings(&group, &earliest).await?;
+        admin.alter_group_configs(&group, &earliest).await?;
         let state = Arc::new(GroupState {
             context: context.clone(),
             group,

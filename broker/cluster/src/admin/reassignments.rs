@@ -12,7 +12,7 @@ use crate::reassignment::planner::ReassignmentPlanner;
 use crate::reassignment::rebalance::plan_rebalance;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use std::io;
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ pub struct ReassignmentAdmin {
     pub(crate) planner: Arc<ReassignmentPlanner>,
     pub(crate) leadership: Arc<LeadershipManager>,
     pub(crate) leaders: Arc<LeaderTable>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) settings: DynamicConfig,
 }
 

@@ -14,7 +14,7 @@ use logd_base::config::live::DynamicConfig;
 use logd_base::config::topic as topic_config;
 use logd_base::watch;
 use logd_proto::Uuid;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
@@ -38,7 +38,7 @@ pub(super) fn tell_unused<'a>(topic: &str, names: impl IntoIterator<Item = &'a S
 /// Changes the configuration of topics, brokers and consumer groups.
 pub struct ConfigAdmin {
     pub(crate) metadata: Arc<MetadataClient>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) settings: DynamicConfig,
     /// Counts the reconciler's rounds.
     pub(crate) reconciled: watch::Receiver<u64>,

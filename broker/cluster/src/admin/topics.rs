@@ -26,7 +26,7 @@ use logd_base::text::plural;
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
-use logd_replication::partition::{Registry, epoch_of};
+use logd_replication::partition::{PartitionRegistry, epoch_of};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -355,7 +355,7 @@ pub struct TopicAdmin {
     pub(crate) liveness: Arc<BrokerLiveness>,
     pub(crate) load: Arc<LoadMonitor>,
     pub(crate) leaders: Arc<LeaderTable>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) settings: DynamicConfig,
     /// Counts the reconciler's rounds.
     pub(crate) reconciled: watch::Receiver<u64>,

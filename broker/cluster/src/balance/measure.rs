@@ -9,7 +9,7 @@ use crate::metadata_client::MetadataClient;
 use crate::reassignment::planner::ReassignmentPlanner;
 use futures_util::future::try_join_all;
 use logd_base::config::live::DynamicConfig;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub struct LoadBalancer {
     pub(crate) reassignments: Arc<ReassignmentAdmin>,
     pub(crate) leaders: Arc<LeaderTable>,
     pub(crate) planner: Arc<ReassignmentPlanner>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) settings: DynamicConfig,
 }
 
@@ -32,7 +32,7 @@ impl LoadBalancer {
     /// Keeps the write rates of this broker's replicas current.
     pub(crate) async fn sample_write_rates(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(self.registry.pause(SAMPLE_INTERVAL)).await;
+            tokio::time::sleep(self.registry.scan_interval(SAMPLE_INTERVAL)).await;
             let now = Instant::now();
             for partition in self.registry.all() {
                 tokio::task::coop::consume_budget().await;

@@ -38,7 +38,12 @@ pub async fn monitor_controller(host: Arc<TwoReplicaFailover>) {
         for _ in 0..ATTEMPTS {
             let now = peer_states.borrow_and_update().clone();
             let is_dead = |disk| matches!(now.get(&disk), Some(PeerState::Dead { .. }));
-            if !host.metadata_group().outlook().leader.is_some_and(is_dead) {
+            if !host
+                .metadata_group()
+                .election_state()
+                .leader
+                .is_some_and(is_dead)
+            {
                 break;
             }
             campaign(&host, &now).await;
@@ -50,7 +55,7 @@ pub async fn monitor_controller(host: Arc<TwoReplicaFailover>) {
 /// Starts an election if a majority has lost the controller, and this broker has the longest log among them.
 async fn campaign(host: &TwoReplicaFailover, peer_states: &PeerStates) {
     let group = host.metadata_group();
-    let before = group.outlook();
+    let before = group.election_state();
     if !before.votes
         || before
             .leader
@@ -75,8 +80,8 @@ async fn campaign(host: &TwoReplicaFailover, peer_states: &PeerStates) {
         .max_by_key(|(disk, last)| (**last, Reverse(**disk)));
     if best.is_some_and(|(disk, _)| *disk == host.disk())
         && group.has_majority(|disk| logs.contains_key(&disk))
-        && group.outlook() == before
-        && let Err(error) = group.take_over().await
+        && group.election_state() == before
+        && let Err(error) = group.campaign().await
     {
         debug!(%error, "cannot start the controller's election");
     }

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use logd_base::watch;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::peers::{FailureDetector, PeerState, PeerStates, Peers};
-use logd_replication::raft::{CallError, DiskId, Group};
+use logd_replication::raft::{CallError, DiskId, RaftGroup};
 use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(super) fn has_controller(host: &TwoReplicaFailover) -> bool {
     let is_reachable =
         |disk| disk == host.disk() || is_connected(disk, &peer_states.borrow(), host.detector());
     let group = host.metadata_group();
-    group.outlook().leader.is_some_and(is_reachable) && group.has_majority(is_reachable)
+    group.election_state().leader.is_some_and(is_reachable) && group.has_majority(is_reachable)
 }
 
 /// Recent heartbeats are not enough: they outlast a peer whose connections are reset instead of refused.
@@ -63,7 +63,7 @@ impl TwoReplicaFailover {
         self.metadata.watch()
     }
 
-    pub(super) fn metadata_group(&self) -> &Group<Metadata> {
+    pub(super) fn metadata_group(&self) -> &RaftGroup<Metadata> {
         &self.metadata.group
     }
 

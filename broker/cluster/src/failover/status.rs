@@ -6,7 +6,7 @@ use crate::metadata::machine::METADATA_TOPIC;
 use crate::metadata::state::{ClusterState, Topic};
 use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
-use logd_replication::partition::{Partition, Registry};
+use logd_replication::partition::{Partition, PartitionRegistry};
 use logd_replication::raft::DiskId;
 use std::sync::Arc;
 
@@ -25,14 +25,14 @@ pub(super) fn action_of(
 ) -> Action {
     // Read before the log, which a leader can extend only after changing the vote.
     let promised_term = partition.raft().promised_term();
-    let outlook = partition.outlook();
+    let outlook = partition.election_state();
     let is_broken = partition.is_damaged() || partition.raft().failure().is_some();
     let replica = ReplicaState {
         disk: host.disk(),
         term: outlook.term,
         promised_term,
         last: outlook.last,
-        voter_sets: &partition.raft().electorates(),
+        voter_sets: &partition.raft().voter_sets(),
         leads: outlook.leads,
         serving: partition.leadership().serving,
         intact: !is_broken && partition.has_reached_floor(),
@@ -52,19 +52,19 @@ pub(super) fn action_of(
 /// Answers a peer that pairs its replicas, or looks for the next controller.
 pub fn replica_statuses(
     host: &TwoReplicaFailover,
-    registry: &Registry,
+    registry: &PartitionRegistry,
     request: &rpc::ReplicaStatusRequest,
 ) -> rpc::ReplicaStatusResponse {
     let status = |group: &rpc::GroupId| {
         let topic = <[u8; 16]>::try_from(&group.topic_id[..]).ok()?;
         let (outlook, serving) = if topic == METADATA_TOPIC {
-            (host.metadata_group().outlook(), false)
+            (host.metadata_group().election_state(), false)
         } else {
             let partition = registry.get(&Uuid::from_bytes(topic), group.partition as i32);
             let partition = partition.filter(|p| p.generation() == group.generation)?;
             // A leader's log only grows, so the entry counts if the term is the same before and after.
             let before = partition.leadership();
-            let outlook = partition.outlook();
+            let outlook = partition.election_state();
             let is_unchanged = before.serving && before.term == partition.leadership().term;
             (outlook, is_unchanged && partition.lease().is_active())
         };
@@ -103,7 +103,7 @@ impl TwoReplicaFailover {
         (state.failovers.is_open(&topic, index)
             || state.topic_by_id(&topic).is_some_and(is_permitted))
             && partition.leadership().serving
-            && partition.raft().is_alone()
+            && partition.raft().is_only_voter()
     }
 
     /// Whether the topic lets this replica continue alone, but the replica could not do so yet.
@@ -113,7 +113,7 @@ impl TwoReplicaFailover {
             && !is_ready(
                 self.disk(),
                 partition.pairing(),
-                &partition.raft().electorates(),
+                &partition.raft().voter_sets(),
             )
     }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_replication::partition::{Pairing, Partition, Registry};
+use logd_replication::partition::{Pairing, Partition, PartitionRegistry};
 use logd_replication::peers::{HEARTBEAT_CHECK, PeerState, SilentPeers};
 use logd_replication::raft::{DiskId, Fence};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ struct Work {
 
 pub struct TwoReplicaFailoverTask {
     host: Arc<TwoReplicaFailover>,
-    registry: Arc<Registry>,
+    registry: Arc<PartitionRegistry>,
     /// The metadata's lineage when this process began pairing.
     lineage: u32,
     last_request: u64,
@@ -63,7 +63,7 @@ pub struct TwoReplicaFailoverTask {
 }
 
 impl TwoReplicaFailoverTask {
-    pub fn new(host: Arc<TwoReplicaFailover>, registry: Arc<Registry>) -> Self {
+    pub fn new(host: Arc<TwoReplicaFailover>, registry: Arc<PartitionRegistry>) -> Self {
         let lineage = host.metadata().borrow().generation;
         Self {
             host,
@@ -91,7 +91,7 @@ impl TwoReplicaFailoverTask {
             let connectivity = self.connectivity();
             let is_busy = self.round(&state, &connectivity).await;
             // A round visits every replica, so all intervals grow with their number.
-            let idle = self.registry.pause(IDLE_INTERVAL);
+            let idle = self.registry.scan_interval(IDLE_INTERVAL);
             let interval = if is_busy { idle / 10 } else { idle };
             // Collects a burst of changes into one round.
             sleep(idle / 100).await;
@@ -197,7 +197,7 @@ impl TwoReplicaFailoverTask {
         }
         match action {
             Action::AskLeader => {
-                let leader = partition.outlook().leader;
+                let leader = partition.election_state().leader;
                 if let Some(leader) = leader
                     .filter(|l| detector.has_heartbeat_from(*l) && detector.has_lease_from(*l))
                 {
@@ -379,7 +379,7 @@ fn end_of(state: &ClusterState, topic: &Topic, partition: &Partition) -> Option<
     let disk_of = |node: &i32| state.brokers.get(node).map(|broker| broker.replica);
     let assigned: Option<BTreeSet<DiskId>> = topic.target(index)?.iter().map(disk_of).collect();
     let members = partition.raft().members();
-    let settled_at = members.settled_at().checked_sub(1)?;
+    let settled_at = members.stable_membership_version().checked_sub(1)?;
     (members.voters == assigned?).then_some(FailoverEnd {
         topic: TopicId(topic.id),
         partition: index,

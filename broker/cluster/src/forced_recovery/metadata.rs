@@ -24,7 +24,7 @@ use crate::replicas::heal;
 use futures_util::future::BoxFuture;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{Connector, disk_id};
-use logd_replication::raft::{DiskId, Proposal, electorates, force_alone_saying};
+use logd_replication::raft::{DiskId, Proposal, force_single_voter_with, stored_voter_sets};
 use logd_storage::{Disk, EntryId, Log, LogOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -183,7 +183,7 @@ impl Rescue {
                 return Err(damaged(damage.to_string()));
             }
             let last = log.bounds().last.ok_or(RescueError::Empty)?;
-            let named = electorates(&log).map_err(|e| damaged(e.to_string()))?;
+            let named = stored_voter_sets(&log).map_err(|e| damaged(e.to_string()))?;
             let voters = match &card.unfinished {
                 // The log may name only this disk by now.
                 Some(PendingMetadataChange::Recovery { voters }) => voters.clone(),
@@ -232,7 +232,7 @@ impl Rescue {
             card.write(&DataDir::local(data_dir))?;
             let least = last.term.saturating_add(TERMS_APART);
             let forced =
-                force_alone_saying(&self.log, me, least, Some(Proposal::data(first, 1, -1)));
+                force_single_voter_with(&self.log, me, least, Some(Proposal::data(first, 1, -1)));
             let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
             let forced = forced.map_err(|_| {
                 RescueError::Interrupted(format!("the disk took more than {FORCE_PATIENCE:?}"))

@@ -19,7 +19,7 @@ use crate::replicas::generations;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_proto::Uuid;
-use logd_replication::partition::{Manifest, Registry};
+use logd_replication::partition::{Manifest, PartitionRegistry};
 use logd_storage::{Disk, LogKey};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub struct PartitionRecovery {
     pub(crate) metadata: Arc<MetadataClient>,
     pub(crate) liveness: Arc<BrokerLiveness>,
     pub(crate) leaders: Arc<LeaderTable>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) storage: Disk,
     pub(crate) data_dir: DataDir,
     pub(crate) settings: DynamicConfig,
@@ -83,13 +83,13 @@ impl PartitionRecovery {
         held.end_offset = bounds.end_offset;
         held.damage = log.fenced().map(|damage| damage.to_string());
         if let Some(partition) = self.registry.get(topic, index) {
-            let outlook = partition.outlook();
+            let outlook = partition.election_state();
             held.generation = partition.generation();
             held.high_watermark = Some(partition.offsets().high_watermark);
             held.term = outlook.term;
             held.leads = partition.lease().is_active();
             held.votes = outlook.votes && held.damage.is_none();
-            held.electorates = partition.raft().electorates();
+            held.electorates = partition.raft().voter_sets();
             return held;
         }
         match generations::noted(&self.data_dir, key) {

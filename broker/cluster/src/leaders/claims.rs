@@ -87,7 +87,7 @@ impl LeadershipManager {
                 due.append(&mut queue.written.lock());
             }
             let partitions = if now >= check_all_at {
-                check_all_at = now + self.registry.pause(CHECK_INTERVAL);
+                check_all_at = now + self.registry.scan_interval(CHECK_INTERVAL);
                 self.registry.all()
             } else {
                 due.iter()
@@ -147,7 +147,7 @@ impl LeadershipManager {
             voters: members.voters.iter().copied().collect(),
             in_sync: members.voters.iter().copied().filter(is_in_sync).collect(),
             learners: members.learners.iter().copied().collect(),
-            settled_at: members.settled_at(),
+            settled_at: members.stable_membership_version(),
         };
         self.leaders
             .claim(partition.topic_id(), partition.index(), claim);

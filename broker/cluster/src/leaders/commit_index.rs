@@ -7,7 +7,7 @@
 use super::election::{ElectionHost, GROUPS_PER_REQUEST_MAX, group_id};
 use futures_util::future::join_all;
 use logd_proto::rpc::peer as rpc;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,7 +17,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
-pub async fn request_missing_commits(host: Arc<dyn ElectionHost>, registry: Arc<Registry>) {
+pub async fn request_missing_commits(
+    host: Arc<dyn ElectionHost>,
+    registry: Arc<PartitionRegistry>,
+) {
     // The high watermarks of the replicas that had later records at the previous check.
     let mut waiting = HashMap::new();
     loop {
@@ -33,7 +36,7 @@ pub async fn request_missing_commits(host: Arc<dyn ElectionHost>, registry: Arc<
                 continue;
             }
             waiting.insert(key, offsets.high_watermark);
-            let own = partition.outlook();
+            let own = partition.election_state();
             let is_stuck = own.fresh || previous.get(&key) == Some(&offsets.high_watermark);
             if let Some(leader) = own
                 .leader
@@ -56,6 +59,6 @@ pub async fn request_missing_commits(host: Arc<dyn ElectionHost>, registry: Arc<
         }
         // The next check repeats a request that failed.
         drop(join_all(requests).await);
-        tokio::time::sleep(registry.pause(CHECK_INTERVAL)).await;
+        tokio::time::sleep(registry.scan_interval(CHECK_INTERVAL)).await;
     }
 }

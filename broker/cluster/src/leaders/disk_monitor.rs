@@ -103,7 +103,7 @@ pub async fn monitor_slow_disk(
                 .registry
                 .all()
                 .into_iter()
-                .filter(|p| p.outlook().leads && !p.raft().is_alone())
+                .filter(|p| p.election_state().leads && !p.raft().is_only_voter())
                 .collect();
             futures_util::stream::iter(led)
                 .for_each_concurrent(CONCURRENT_TRANSFERS_MAX, |partition| {

@@ -22,11 +22,11 @@ use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer as rpc;
-use logd_replication::partition::{Partition, Registry};
+use logd_replication::partition::{Partition, PartitionRegistry};
 use logd_replication::peers::{
     FailureDetector, HEARTBEAT_CHECK, PeerState, PeerStates, SilentPeers,
 };
-use logd_replication::raft::{CallError, DiskId, Outlook};
+use logd_replication::raft::{CallError, DiskId, ElectionState};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,7 +66,7 @@ const STORED_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Responds to a peer's pre-vote with the state of the local replicas.
 pub fn handle_pre_vote(
-    registry: &Registry,
+    registry: &PartitionRegistry,
     host: &dyn ElectionHost,
     request: &rpc::Orphans,
 ) -> rpc::Outlooks {
@@ -88,8 +88,8 @@ pub fn handle_pre_vote(
             Ordering::Equal => {}
         }
         // A broker that asks does not lead, whatever was known before.
-        partition.raft().abandoned_by(request.disk);
-        let outlook = partition.outlook();
+        partition.raft().on_leader_gone(request.disk);
+        let outlook = partition.election_state();
         if outlook.leads {
             // A leader that reaches no majority must not prevent the election of its successor.
             if !partition.lease().reaches_majority() {
@@ -98,7 +98,7 @@ pub fn handle_pre_vote(
             // The member does not know that we lead, or lacks entries that we think it has. A
             // message from us corrects both.
             tokio::spawn(async move {
-                if let Err(error) = partition.raft().hail().await {
+                if let Err(error) = partition.raft().send_heartbeats().await {
                     debug!(%error, "cannot notify a follower of the new leader");
                 }
             });
@@ -178,13 +178,13 @@ pub trait ElectionHost: Send + Sync + 'static {
 /// Starts the elections of this broker's replicas, until it is dropped.
 pub struct ElectionTask {
     pub host: Arc<dyn ElectionHost>,
-    pub registry: Arc<Registry>,
+    pub registry: Arc<PartitionRegistry>,
 }
 
 #[derive(Clone)]
 struct LeaderlessReplica {
     partition: Arc<Partition>,
-    own: Outlook,
+    own: ElectionState,
 }
 
 impl ElectionTask {
@@ -205,7 +205,7 @@ impl ElectionTask {
                 && partition.raft().role().term == role.term
                 && !self.host.has_claim(&partition, role.term)
             {
-                partition.raft().abandoned_by(leader);
+                partition.raft().on_leader_gone(leader);
                 self.host.leaderless_reported().notify_one();
             }
         }
@@ -255,7 +255,9 @@ impl ElectionTask {
             let interval = if any || std::mem::take(&mut peers_changed) {
                 RETRY_INTERVAL
             } else {
-                self.registry.pause(SCAN_INTERVAL).min(SCAN_INTERVAL_MAX)
+                self.registry
+                    .scan_interval(SCAN_INTERVAL)
+                    .min(SCAN_INTERVAL_MAX)
             };
             let reported = async {
                 self.host.leaderless_reported().notified().await;
@@ -290,7 +292,7 @@ impl ElectionTask {
                     start, "a peer has restarted; the partitions that it led need an election"
                 );
                 for partition in self.registry.all() {
-                    partition.raft().abandoned_by(*disk);
+                    partition.raft().on_leader_gone(*disk);
                 }
             }
         }
@@ -312,7 +314,7 @@ impl ElectionTask {
             if leader.is_some_and(|disk| disk != me && alive(disk)) && !partition.misses_entries() {
                 continue;
             }
-            let own = partition.outlook();
+            let own = partition.election_state();
             let lost = !own.leads && !own.leader.is_some_and(alive);
             // A leader whose Raft group has stopped informs the others by its pre-vote request.
             let ended = || partition.raft().failure().is_some();
@@ -361,7 +363,7 @@ impl ElectionTask {
             });
             // This counts only if the disk was elected in that term: then it says itself that it leads.
             for (disk, response) in responses.iter().filter(|(_, response)| response.led) {
-                partition.raft().leads_after_all(*disk, response.term);
+                partition.raft().on_leader_claim(*disk, response.term);
             }
             let detector = self.host.detector();
             let round = PreVoteRound {
@@ -389,7 +391,7 @@ impl LeaderlessReplica {
     fn electorate(&self, detector: &FailureDetector) -> Electorate {
         match &self.partition {
             partition if abstains(partition, detector) => Electorate::Ineligible,
-            partition if self.own.votes => Electorate::Voters(partition.raft().electorates()),
+            partition if self.own.votes => Electorate::Voters(partition.raft().voter_sets()),
             partition if partition.may_bootstrap() => {
                 Electorate::Bootstrap(partition.initial_voters().clone())
             }
@@ -456,11 +458,11 @@ async fn campaign(replica: LeaderlessReplica, permits: Arc<Semaphore>) {
     };
     let LeaderlessReplica { partition, own } = replica;
     // A leader may have been elected while a slow peer delayed the answers.
-    if election_intervened(&own, &partition.outlook()) {
+    if election_intervened(&own, &partition.election_state()) {
         return;
     }
     let done = match own.votes {
-        true => partition.raft().take_over().await,
+        true => partition.raft().campaign().await,
         false => partition.bootstrap().await,
     };
     if let Err(error) = done {

@@ -7,7 +7,7 @@ use super::manager::LeadershipManager;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_replication::raft::lead_after;
+use logd_replication::raft::reelect_after;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 impl LeadershipManager {
     /// Runs once, after the replicas are opened.
     pub(crate) async fn pass_former_terms(self: Arc<Self>) {
-        if !self.registry.all().iter().any(|p| p.raft().is_alone()) {
+        if !self.registry.all().iter().any(|p| p.raft().is_only_voter()) {
             return;
         }
         let node_id = self.metadata.node_id();
@@ -38,9 +38,9 @@ impl LeadershipManager {
         let is_behind = claim.voters == [self.metadata.disk()]
             && claim.generation == replica.generation()
             && claim.term > replica.raft().role().term
-            && replica.raft().is_alone();
+            && replica.raft().is_only_voter();
         if is_behind {
-            let elected = tokio::time::timeout(TIMEOUT, lead_after(replica.raft(), claim.term));
+            let elected = tokio::time::timeout(TIMEOUT, reelect_after(replica.raft(), claim.term));
             if !matches!(elected.await, Ok(Ok(()))) {
                 warn!(
                     topic = replica.topic(),

@@ -10,7 +10,7 @@ use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_replication::partition::{Partition, Registry};
+use logd_replication::partition::{Partition, PartitionRegistry};
 use logd_replication::peers::{FailureDetector, PeerStates, Peers};
 use logd_replication::raft::{CallError, DiskId};
 use parking_lot::Mutex;
@@ -31,7 +31,7 @@ pub struct LeadershipManager {
     pub(crate) leaders: Arc<LeaderTable>,
     pub(crate) peers: Peers,
     pub(crate) detector: FailureDetector,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     /// Whether the stale-disk check has ended.
     pub(crate) may_vote: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Wakes the scan for leaderless partitions.
@@ -75,7 +75,8 @@ impl LeadershipManager {
         let local = replica.leadership();
         let is_current = |c: &Claim| (c.generation, c.term) >= (replica.generation(), local.term);
         // After a restart the stored vote still names this broker.
-        let is_former = |node: i32| node == self.metadata.node_id() && !replica.outlook().leads;
+        let is_former =
+            |node: i32| node == self.metadata.node_id() && !replica.election_state().leads;
         let winner = local.leader.filter(|n| !is_former(*n)).or(local.expected);
         match winner.is_some_and(|node| self.liveness.is_alive(node)) {
             true => self.announced_leader(topic, index, is_current).await,

@@ -27,7 +27,7 @@ impl LeadershipManager {
             // Only the search for work gets rarer with the number of replicas. Otherwise the return would take quadratic time.
             let pause = match std::mem::take(&mut has_transferred) {
                 true => CHECK_INTERVAL,
-                false => self.registry.pause(CHECK_INTERVAL),
+                false => self.registry.scan_interval(CHECK_INTERVAL),
             };
             tokio::time::sleep(pause).await;
             if self.metadata.watch().has_changed().is_err() {

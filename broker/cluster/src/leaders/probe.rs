@@ -102,8 +102,11 @@ impl LeadershipManager {
             match &replica {
                 // Further writes would only pile up.
                 _ if self.detector.is_stopping() || self.detector.own_disk_is_stalled() => false,
-                Some(replica) => replica.raft().proves_flush().await,
-                None => topic == Some(METADATA_TOPIC) && self.metadata.group.proves_flush().await,
+                Some(replica) => replica.raft().can_campaign_and_flush().await,
+                None => {
+                    topic == Some(METADATA_TOPIC)
+                        && self.metadata.group.can_campaign_and_flush().await
+                }
             }
         };
         rpc::TransferProbeResponse {

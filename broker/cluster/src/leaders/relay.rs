@@ -32,7 +32,7 @@ impl LeadershipManager {
             for (leader, source) in sources {
                 self.fetch_claims_of(leader, source).await;
             }
-            sleep(self.registry.pause(POLL_INTERVAL)).await;
+            sleep(self.registry.scan_interval(POLL_INTERVAL)).await;
         }
     }
 

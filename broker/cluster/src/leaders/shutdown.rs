@@ -77,7 +77,7 @@ impl LeadershipManager {
         let mut idle_since = Instant::now();
         loop {
             let mut shared = self.registry.all();
-            shared.retain(|partition| !partition.raft().is_alone());
+            shared.retain(|partition| !partition.raft().is_only_voter());
             let (has_shared, mut is_waiting, mut due) = (!shared.is_empty(), false, Vec::new());
             for partition in shared {
                 match shutdown_step(self.observe(&partition, progress)) {
@@ -96,14 +96,15 @@ impl LeadershipManager {
             {
                 return;
             }
-            sleep(POLL_INTERVAL.max(self.registry.pause(Duration::ZERO) / POLLS_PER_SCAN)).await;
+            sleep(POLL_INTERVAL.max(self.registry.scan_interval(Duration::ZERO) / POLLS_PER_SCAN))
+                .await;
         }
     }
 
     fn observe(&self, partition: &Partition, progress: &mut ShutdownProgress) -> StoppingReplica {
         let (me, raft) = (self.metadata.disk(), partition.raft());
         let (key, role) = ((partition.topic_id(), partition.index()), raft.role());
-        let leads = role.leader == Some(me) && partition.outlook().leads;
+        let leads = role.leader == Some(me) && partition.election_state().leads;
         if leads {
             progress.led.insert(key, role.term);
         }
@@ -120,7 +121,7 @@ impl LeadershipManager {
                 .led
                 .get(&key)
                 .is_some_and(|term| !self.has_successor(key, *term)),
-            has_candidate: raft.electorates().iter().flatten().any(is_candidate),
+            has_candidate: raft.voter_sets().iter().flatten().any(is_candidate),
             can_elect: raft.has_majority(|disk| disk == me || self.detector.is_alive(disk)),
         }
     }

@@ -7,7 +7,7 @@ use super::claims::ClaimQueue;
 use super::election::ElectionHost;
 use super::policy::stall::{STALL_CHECK_INTERVAL, WriteStallDetector};
 use super::policy::transfer::TransferReason;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::warn;
@@ -15,7 +15,7 @@ use tracing::warn;
 /// Runs until it is dropped.
 pub async fn monitor_stalled_writes(
     host: Arc<dyn ElectionHost>,
-    registry: Arc<Registry>,
+    registry: Arc<PartitionRegistry>,
     claims: Arc<ClaimQueue>,
 ) {
     let (me, detector) = (host.disk(), host.detector());

@@ -79,7 +79,7 @@ impl LeadershipManager {
         };
         let successor = self.find_successor(&group, reason, &is_allowed).await?;
         let outcome = partition.transfer_leadership(successor).await;
-        if outcome.is_err() && !partition.outlook().leads {
+        if outcome.is_err() && !partition.election_state().leads {
             self.leaderless_reported.notify_one();
         }
         Ok(outcome?)
@@ -99,7 +99,7 @@ impl LeadershipManager {
             has_standby: false,
         };
         let successor = self.find_successor(&group, reason, &is_allowed).await?;
-        Ok(raft.hand_over(successor).await?)
+        Ok(raft.transfer_leadership(successor).await?)
     }
 
     async fn find_successor(

@@ -7,9 +7,9 @@ use crate::leaders::table::LeaderTable;
 use crate::replicas::stale_disk::StaleDiskCheck;
 use logd_base::config::live::DynamicConfig;
 use logd_base::watch;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::peers::Peers;
-use logd_replication::raft::Links;
+use logd_replication::raft::GroupLinks;
 use logd_storage::Disk;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,13 +32,13 @@ pub struct BrokerSpec {
 pub struct BrokerContext {
     pub disk: Disk,
     pub data_dir: DataDir,
-    pub registry: Arc<Registry>,
+    pub registry: Arc<PartitionRegistry>,
     pub reconciled: watch::Receiver<u64>,
     pub identity: Arc<BrokerIdentity>,
     pub leaders: Arc<LeaderTable>,
     pub stale_disk_check: Arc<StaleDiskCheck>,
     pub peers: Peers,
-    pub links: Links,
+    pub links: GroupLinks,
     pub settings: DynamicConfig,
     pub start_status: StartStatus,
 }

@@ -15,7 +15,7 @@ use crate::replicas::heal;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{PeerAddress, PeerState};
 use logd_replication::raft::{
-    DiskId, Group, GroupSpec, Links, ProposeError, Throttle, Timers, unstamped,
+    DiskId, ElectionTimers, GroupLinks, GroupSpec, ProposeError, RaftGroup, Throttle, unstamped,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,22 +60,22 @@ pub(crate) async fn open_metadata(
     let group = GroupSpec {
         name: "metadata".into(),
         replica: me,
-        founders: older.is_some().then(|| BTreeSet::from([me])),
+        bootstrap_voters: older.is_some().then(|| BTreeSet::from([me])),
         stamp: Arc::new(unstamped),
-        timers: Timers::Own,
+        timers: ElectionTimers::Own,
         floor: heal::unreached_floor(&context.data_dir, &log)
             .map_err(ClusterStartError::DataDir)?,
         generation: lineage.generation,
-        begins: lineage.term,
+        recovery_term: lineage.term,
         client_data: false,
         // Has no limit: a new voter on metadata does not wait for partitions that are being filled.
-        links: Links {
+        links: GroupLinks {
             throttle: Throttle::new(0),
             ..context.links.clone()
         },
         on_role: Arc::new(|_| {}),
     };
-    let group = Group::open(group, log, machine).await?;
+    let group = RaftGroup::open(group, log, machine).await?;
     let id = match mode.membership_file() {
         Some(membership) => membership.cluster_id.clone(),
         None => ensure_cluster_id(&group, &view, cluster_id::generate()).await?,
@@ -102,11 +102,11 @@ fn addresses(membership: &MembershipFile) -> BTreeMap<DiskId, PeerAddress> {
 
 /// The cluster's id; it becomes `id` unless there is one.
 async fn ensure_cluster_id(
-    group: &Group<Metadata>,
+    group: &RaftGroup<Metadata>,
     view: &View,
     id: String,
 ) -> Result<String, ClusterStartError> {
-    group.serving(PROPOSAL_TIMEOUT).await?;
+    group.wait_until_serving(PROPOSAL_TIMEOUT).await?;
     let state = view.borrow().clone();
     if let Some(id) = &state.cluster {
         return Ok(id.clone());

@@ -39,7 +39,7 @@ impl Failover {
         if spec.generation != self.generation {
             return;
         }
-        spec.begins = spec.begins.max(self.term);
+        spec.recovery_term = spec.recovery_term.max(self.term);
         let floor = self.floor_of(spec.replica);
         if log.bounds().last.is_none_or(|last| last.index < floor) {
             spec.floor = spec.floor.max(floor);

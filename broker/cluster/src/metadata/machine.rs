@@ -9,7 +9,7 @@ use super::level::FeatureLevel;
 use super::state::ClusterState;
 use bytes::Bytes;
 use logd_base::watch;
-use logd_replication::raft::{Apply, Committed, EntryKind};
+use logd_replication::raft::{CommittedEntry, EntryKind, StateMachine};
 use logd_storage::{EntryId, LogKey};
 use serde::Deserialize;
 use std::io;
@@ -143,8 +143,8 @@ pub(crate) fn encode(command: &Command) -> Result<Bytes, serde_json::Error> {
     serde_json::to_vec(command).map(Bytes::from)
 }
 
-impl Apply for Metadata {
-    fn apply(&mut self, entry: Committed<'_>) -> io::Result<Bytes> {
+impl StateMachine for Metadata {
+    fn apply(&mut self, entry: CommittedEntry<'_>) -> io::Result<Bytes> {
         if entry.kind != EntryKind::Data {
             return Err(invalid(
                 "metadata entry",
@@ -250,7 +250,7 @@ mod tests {
 
     fn apply(metadata: &mut Metadata, index: u64, command: &Command) -> io::Result<Bytes> {
         let payload = encode(command).unwrap();
-        metadata.apply(Committed {
+        metadata.apply(CommittedEntry {
             term: 1,
             index,
             kind: EntryKind::Data,

@@ -10,7 +10,7 @@ use crate::metadata_client::MetadataClient;
 use crate::reassignment::plan::{BlockedPartitions, ReassignmentPlan};
 use crate::reassignment::planner::ReassignmentPlanner;
 use crate::reassignment::rebalance::evacuate;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub struct Decommissioner {
     pub(crate) planner: Arc<ReassignmentPlanner>,
     pub(crate) leadership: Arc<LeadershipManager>,
     pub(crate) leaders: Arc<LeaderTable>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     /// What the last plan for each leaving broker could not move.
     pub(crate) blocked: Mutex<BTreeMap<i32, Vec<BlockedPartitions>>>,
 }
@@ -54,7 +54,7 @@ impl Decommissioner {
             // Each attempt at a blocked plan measures all partitions.
             let pause = match blocked.values().all(Vec::is_empty) {
                 true => CHECK_INTERVAL,
-                false => self.registry.pause(CHECK_INTERVAL),
+                false => self.registry.scan_interval(CHECK_INTERVAL),
             };
             *self.blocked.lock() = blocked;
             tokio::time::sleep(pause).await;

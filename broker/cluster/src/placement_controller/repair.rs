@@ -11,7 +11,7 @@ use crate::reassignment::repair::{
 };
 use logd_base::config::live::DynamicConfig;
 use logd_base::text::plural;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct PlacementRepairer {
     pub(crate) metadata: Arc<MetadataClient>,
     pub(crate) controller: Arc<Controller>,
     pub(crate) planner: Arc<ReassignmentPlanner>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) settings: DynamicConfig,
     /// Why the last round started nothing.
     pub(crate) last_failure: Mutex<Option<String>>,
@@ -40,7 +40,7 @@ impl PlacementRepairer {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut due_since = None;
         loop {
-            tokio::time::sleep(self.registry.pause(CHECK_INTERVAL)).await;
+            tokio::time::sleep(self.registry.scan_interval(CHECK_INTERVAL)).await;
             let state = self.metadata.view();
             if !self.is_repair_due(&state) {
                 due_since = None;

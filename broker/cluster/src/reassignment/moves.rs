@@ -21,7 +21,7 @@ use crate::metadata::command::{Command, Duty, Move, TopicId};
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::join_all;
-use logd_replication::partition::{Partition, Registry};
+use logd_replication::partition::{Partition, PartitionRegistry};
 use logd_replication::peers::{FailureDetector, PeerState};
 use logd_replication::raft::{DiskId, LearnerPurpose, Members, ProposeError};
 use std::collections::BTreeMap;
@@ -54,7 +54,7 @@ pub struct ReassignmentTask {
     pub(crate) failover: Arc<TwoReplicaFailover>,
     pub(crate) leadership: Arc<LeadershipManager>,
     pub(crate) detector: FailureDetector,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) claims: Arc<ClaimQueue>,
     pub(crate) copies: Arc<CopyMonitor>,
 }
@@ -115,7 +115,7 @@ impl ReassignmentTask {
             let pause = if busy {
                 LOOK_SOON
             } else {
-                self.registry.pause(CHECK_INTERVAL)
+                self.registry.scan_interval(CHECK_INTERVAL)
             };
             let changed = async {
                 while !needs_round(&state, &view.borrow_and_update().clone()) {

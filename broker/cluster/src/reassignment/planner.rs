@@ -14,7 +14,7 @@ use logd_base::config::live::DynamicConfig;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::{PartitionLoadRequest, PartitionLoadResponse, ReplicaLoad};
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::peers::Peers;
 use logd_storage::Disk;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub struct ReassignmentPlanner {
     pub(crate) leadership: Arc<LeadershipManager>,
     pub(crate) leaders: Arc<LeaderTable>,
     pub(crate) peers: Peers,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) storage: Disk,
     pub(crate) settings: DynamicConfig,
     /// Held while any plan is computed, so that requests cannot occupy more than one core.

@@ -108,7 +108,7 @@ pub fn partition_step(
 /// Whether a learner has caught up, and holds the entry that added it, which a returning replica needs to vote (`heal`).
 fn may_vote(now: &Members, learner: DiskId) -> bool {
     let matched = now.matched.get(&learner);
-    now.is_caught_up(learner) && matched.is_some_and(|at| at + 1 >= now.named_at)
+    now.is_caught_up(learner) && matched.is_some_and(|at| at + 1 >= now.membership_version)
 }
 
 /// Promotes one target of a waiting reassignment if the partition has fewer voters than both its `original_replicas` and its
@@ -277,7 +277,7 @@ mod tests {
             joint: Vec::new(),
             last_index: 1_000,
             applied: 1_000,
-            named_at: 1,
+            membership_version: 1,
             matched: matched.iter().copied().collect(),
             sync: matched
                 .iter()
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn a_replica_votes_only_when_it_holds_the_entry_that_took_it_in() {
         let mut now = members(&[1], &[2], &[(2, 994)]);
-        now.named_at = 996;
+        now.membership_version = 996;
         assert_eq!(step(&now, &[1, 2], &[]), None);
         now.matched.insert(2, 995);
         let vote = Some(Step::SetVoters(set(&[1, 2])));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_replication::partition::Registry;
+use logd_replication::partition::PartitionRegistry;
 use logd_replication::peers::{FailureDetector, PeerState, Peers};
 use logd_replication::raft::DiskId;
 use logd_storage::LogKey;
@@ -27,7 +27,7 @@ pub struct AcknowledgedPositions {
     pub(crate) metadata: Arc<MetadataClient>,
     pub(crate) peers: Peers,
     pub(crate) detector: FailureDetector,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
 }
 
@@ -90,14 +90,14 @@ impl AcknowledgedPositions {
             .registry
             .all()
             .into_iter()
-            .filter(|p| p.outlook().leads);
+            .filter(|p| p.election_state().leads);
         let mut groups: Vec<_> = led
             .filter_map(|p| {
                 let index = *p.raft().members().matched.get(&disk)?;
                 Some(entry(p.topic_id().as_bytes(), p.index() as u32, index))
             })
             .collect();
-        if self.metadata.group.outlook().leads
+        if self.metadata.group.election_state().leads
             && let Some(index) = self.metadata.group.members().matched.get(&disk)
         {
             groups.push(entry(&METADATA_TOPIC, 0, *index));

@@ -33,9 +33,9 @@ use logd_base::config::live::DynamicConfig;
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
-use logd_replication::partition::{Partition, PartitionSpec, Registry, RemoteStorage};
+use logd_replication::partition::{Partition, PartitionRegistry, PartitionSpec, RemoteStorage};
 use logd_replication::peers::FailureDetector;
-use logd_replication::raft::{DiskId, Outlook};
+use logd_replication::raft::{DiskId, ElectionState};
 use logd_storage::{Disk, LogKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -154,7 +154,7 @@ pub struct ReplicaReconciler {
     pub(crate) leadership: Arc<LeadershipManager>,
     pub(crate) leaders: Arc<LeaderTable>,
     pub(crate) detector: FailureDetector,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) storage: Disk,
     pub(crate) data_dir: DataDir,
     pub(crate) settings: DynamicConfig,
@@ -186,7 +186,7 @@ impl ReplicaReconciler {
             self.done.send_modify(|n| *n += 1);
             let now = Instant::now();
             if scope == TopicScope::All {
-                check_all_at = now + self.registry.pause(LOOK_AGAIN);
+                check_all_at = now + self.registry.scan_interval(LOOK_AGAIN);
             }
             let gone = tokio::select! {
                 biased;
@@ -292,11 +292,11 @@ impl ReplicaReconciler {
             if partition.is_rebuilt() {
                 heal::end(&self.data_dir, partition.key());
             }
-            if !partition.is_damaged() || partition.raft().is_alone() {
+            if !partition.is_damaged() || partition.raft().is_only_voter() {
                 continue;
             }
             let detector = &self.detector;
-            let handed = if partition.outlook().leads {
+            let handed = if partition.election_state().leads {
                 self.leadership
                     .transfer_partition(&partition, TransferReason::CorruptReplica, |_| true)
                     .await
@@ -304,7 +304,7 @@ impl ReplicaReconciler {
                 Ok(())
             };
             let (topic, index) = (partition.topic_id(), partition.index());
-            let led_elsewhere = is_led_elsewhere(&partition.outlook(), |disk| {
+            let led_elsewhere = is_led_elsewhere(&partition.election_state(), |disk| {
                 detector.has_heartbeat_from(disk)
             });
             if let (Ok(()), true) = (handed, led_elsewhere) {
@@ -451,7 +451,7 @@ impl ReplicaReconciler {
             disk: self.metadata.disk(),
             generation: partition.generation(),
             term: partition.leadership().term,
-            named_at: partition.raft().members().named_at,
+            named_at: partition.raft().members().membership_version,
         };
         let claim = self.leaders.get(&partition.topic_id(), partition.index());
         let_go(own, claim.as_ref())
@@ -527,7 +527,7 @@ impl ReplicaReconciler {
         }
         let mut on_disk = self.storage.logs();
         // A restart would bring these back, and nobody would know any more that they are deleted.
-        on_disk.extend(self.storage.leaving());
+        on_disk.extend(self.storage.pending_deletions());
         let on_disk: BTreeSet<[u8; 16]> = on_disk.iter().map(|k| k.topic).collect();
         let ids: Vec<TopicId> = tombstones_of(state, node)
             .filter(|topic| !on_disk.contains(topic.as_bytes()))
@@ -562,7 +562,7 @@ fn tombstones_of(state: &ClusterState, node: i32) -> impl Iterator<Item = Uuid> 
 }
 
 /// Whether another replica leads and is there: it can write this one again.
-fn is_led_elsewhere(outlook: &Outlook, hears: impl Fn(DiskId) -> bool) -> bool {
+fn is_led_elsewhere(outlook: &ElectionState, hears: impl Fn(DiskId) -> bool) -> bool {
     !outlook.leads && outlook.leader.is_some_and(hears)
 }
 
@@ -600,7 +600,7 @@ async fn open(
                 let mut spec = PartitionSpec {
                     floor,
                     generation: era.generation,
-                    begins: era.begins,
+                    recovery_term: era.begins,
                     ..spec
                 };
                 if let Some(failover) = failover {
@@ -713,10 +713,10 @@ mod tests {
 
     #[test]
     fn a_damaged_replica_is_kept_while_its_leader_is_not_there() {
-        let led_by = |leader, leads| Outlook {
+        let led_by = |leader, leads| ElectionState {
             leader,
             leads,
-            ..Outlook::default()
+            ..ElectionState::default()
         };
         let hears_nine = |disk| disk == 9;
         assert!(is_led_elsewhere(&led_by(Some(9), false), hears_nine));

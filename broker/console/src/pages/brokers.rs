@@ -261,7 +261,7 @@ fn replicas_on(id: i32, topics: &[TopicInfo]) -> Vec<ReplicaRow<'_>> {
             topic: &topic.name,
             partition: partition.index,
             leader: partition.leader,
-            in_sync: partition.in_sync.contains(&id),
+            in_sync: partition.isr.contains(&id),
         })
     });
     rows.collect()

@@ -86,13 +86,16 @@ struct UserRow {
 async fn users(viewer: Viewer, query: ListQuery) -> Response {
     const COLUMNS: &[Column<UserRow>] = &[("name", |row| row.name.as_str().into())];
     let (admin, notices) = (viewer.client().admin(), notices_after(&query));
-    let list = notices.load("the users", admin.users()).await.map(|users| {
-        let rows = users.into_iter().map(|user| UserRow {
-            name: user.name,
-            mechanisms: user.mechanisms.iter().map(|m| m.name()).collect(),
+    let list = notices
+        .load("the users", admin.list_users())
+        .await
+        .map(|users| {
+            let rows = users.into_iter().map(|user| UserRow {
+                name: user.name,
+                mechanisms: user.mechanisms.iter().map(|m| m.name()).collect(),
+            });
+            query.list(rows.collect(), |row| row.name.clone(), COLUMNS)
         });
-        query.list(rows.collect(), |row| row.name.clone(), COLUMNS)
-    });
     show(&viewer, "Users", "user list", &notices, list)
 }
 
@@ -140,7 +143,7 @@ async fn acls(viewer: Viewer, query: ListQuery) -> Response {
     ];
     let (admin, notices) = (viewer.client().admin(), notices_after(&query));
     let load = async {
-        match admin.acls().await {
+        match admin.describe_acls().await {
             Err(error) if error.kafka_code() == Some(ErrorCode::SecurityDisabled) => {
                 notices.warn("Authorization is off, so every client may do everything.");
                 Ok::<_, AdminError>(Vec::new())
@@ -250,7 +253,7 @@ async fn quotas(viewer: Viewer, query: ListQuery) -> Response {
     ];
     let (admin, notices) = (viewer.client().admin(), Notices::default());
     let list = notices
-        .load("the quotas", admin.quotas())
+        .load("the quotas", admin.describe_quotas())
         .await
         .map(|quotas| {
             let rows = quotas.into_iter().map(|quota| QuotaRow {

@@ -101,7 +101,11 @@ pub(super) async fn is_compacted(viewer: &Viewer, topic: &str) -> Result<Option<
     if !viewer.permits(Operation::DescribeConfigs, ResourceKind::Topic, topic) {
         return Ok(None);
     }
-    let settings = viewer.client().admin().topic_settings(topic).await?;
+    let settings = viewer
+        .client()
+        .admin()
+        .describe_topic_configs(topic)
+        .await?;
     Ok(Some(partitioners::is_compacted(&settings)))
 }
 
@@ -176,7 +180,7 @@ impl PartitionState {
         let mut replicas = partition.replicas.iter();
         match partition.leader {
             None => PartitionState::Offline,
-            Some(_) if replicas.all(|id| partition.in_sync.contains(id)) => PartitionState::Healthy,
+            Some(_) if replicas.all(|id| partition.isr.contains(id)) => PartitionState::Healthy,
             Some(_) => PartitionState::UnderReplicated,
         }
     }
@@ -196,8 +200,11 @@ impl PartitionSizes {
         }
         let admin = viewer.client().admin();
         let reported = admin.replica_sizes(topics, SIZES_TIMEOUT).await;
-        if !reported.silent.is_empty() {
-            let silent = reported.silent.iter().map(|id| format!("broker {id}"));
+        if !reported.unreachable_brokers.is_empty() {
+            let silent = reported
+                .unreachable_brokers
+                .iter()
+                .map(|id| format!("broker {id}"));
             let silent = silent.collect::<Vec<_>>().join(", ");
             notices.warn(format!(
                 "Sizes are from the other replicas only: no answer from {silent}."
@@ -337,7 +344,7 @@ mod tests {
             leader: *leader,
             leader_epoch: 0,
             replicas: vec![1, 2],
-            in_sync: in_sync.to_vec(),
+            isr: in_sync.to_vec(),
         });
         TopicInfo {
             name: "t".into(),

@@ -66,8 +66,8 @@ async fn list(viewer: &Viewer, query: &ListQuery) -> Response {
             id: listing.id,
             state: listing.state,
             producer_id: listing.producer_id,
-            open_since: listing.open_since,
-            open_ms: listing.open_since.map(age),
+            open_since: listing.start_time_ms,
+            open_ms: listing.start_time_ms.map(age),
         }));
     }
     rows.sort_by(|a, b| a.id.cmp(&b.id));
@@ -108,8 +108,8 @@ async fn detail(viewer: &Viewer, id: &str, query: &ListQuery) -> Response {
             producer_id => found.producer_id,
             producer_epoch => found.producer_epoch,
             timeout_ms => u64::try_from(found.timeout.as_millis()).ok(),
-            open_since => found.open_since,
-            open_ms => found.open_since.map(age),
+            open_since => found.start_time_ms,
+            open_ms => found.start_time_ms.map(age),
             abort => Command::new("txn abort").arg(id),
             list => query.list(found.partitions, |row| row.0.clone(), PARTITION_COLUMNS),
         },

@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::member::{Member, NEW_MEMBER_TIMEOUT, elect_protocol};
 use super::metadata::Replacement;
-use super::rebalance::Change;
+use super::rebalance::MembershipChange;
 use super::state::{ClassicGroup, Phase};
-use crate::event::{Join, JoinReply, Millis, Name, Protocol, Refusal, Ticket};
+use crate::event::{ClassicJoinRequest, GroupError, JoinReply, Millis, Name, Protocol, Ticket};
 use crate::outbox::Outbox;
 
 impl ClassicGroup {
@@ -16,39 +16,39 @@ impl ClassicGroup {
         &mut self,
         now: Millis,
         ticket: Ticket<JoinReply>,
-        join: Join,
+        join: ClassicJoinRequest,
         out: &mut Outbox,
     ) {
         match self.admit(&join) {
             Err(refusal) => out.reply(ticket.accept(JoinReply::Refused(refusal))),
             Ok(()) if !join.member_id.is_empty() => self.join_known(now, ticket, join, out),
             Ok(()) if join.instance_id.is_some() => self.join_static(now, ticket, join, out),
-            Ok(()) => self.join_newcomer(now, ticket, join, out),
+            Ok(()) => self.join_new_member(now, ticket, join, out),
         }
     }
 
-    fn admit(&self, join: &Join) -> Result<(), Refusal> {
+    fn admit(&self, join: &ClassicJoinRequest) -> Result<(), GroupError> {
         let limits = &self.limits;
         let allowed = limits.session_timeout_ms_min..=limits.session_timeout_ms_max;
         if !allowed.contains(&join.session_timeout) {
-            Err(Refusal::InvalidSessionTimeout)
-        } else if !self.has_room_for(join) {
-            Err(Refusal::GroupFull)
+            Err(GroupError::InvalidSessionTimeout)
+        } else if !self.has_capacity_for(join) {
+            Err(GroupError::GroupFull)
         } else if !self.metadata.supports(join) {
-            Err(Refusal::InconsistentProtocol)
+            Err(GroupError::InconsistentProtocol)
         } else {
             Ok(())
         }
     }
 
     /// During a rebalance, the first members to rejoin count towards the size limit.
-    fn has_room_for(&self, join: &Join) -> bool {
+    fn has_capacity_for(&self, join: &ClassicJoinRequest) -> bool {
         let instance = join.instance_id.as_ref();
         let id = instance
-            .and_then(|id| self.metadata.statics.get(id))
+            .and_then(|id| self.metadata.static_members.get(id))
             .unwrap_or(&join.member_id);
         let known = self.metadata.members.get(id);
-        let seats = self.limits.members_max;
+        let members_max = self.limits.members_max;
         match self.phase {
             Phase::Empty => true,
             Phase::Preparing { .. } => {
@@ -57,27 +57,28 @@ impl ClassicGroup {
                     .members
                     .values()
                     .filter(|member| member.awaiting_join.is_some());
-                known.is_some_and(|member| member.awaiting_join.is_some()) || taken.count() < seats
+                known.is_some_and(|member| member.awaiting_join.is_some())
+                    || taken.count() < members_max
             }
             Phase::Completing | Phase::Stable => {
-                known.is_some() || self.metadata.members.len() < seats
+                known.is_some() || self.metadata.members.len() < members_max
             }
         }
     }
 
     /// A client that supports it must first repeat the join with its new id. A lost response then
     /// leaves no phantom member for the others to wait for.
-    fn join_newcomer(
+    fn join_new_member(
         &mut self,
         now: Millis,
         ticket: Ticket<JoinReply>,
-        join: Join,
+        join: ClassicJoinRequest,
         out: &mut Outbox,
     ) {
         let id = join.fresh_member_id.clone();
-        if join.takes_member_id {
-            let lapses = now.saturating_add(join.session_timeout);
-            self.metadata.pending.insert(id.clone(), lapses);
+        if join.supports_member_id_required {
+            let expires_at = now.saturating_add(join.session_timeout);
+            self.metadata.pending.insert(id.clone(), expires_at);
             out.reply(ticket.accept(JoinReply::MemberIdRequired(id)));
         } else {
             self.add_member(now, id, ticket, join, out);
@@ -88,13 +89,13 @@ impl ClassicGroup {
         &mut self,
         now: Millis,
         ticket: Ticket<JoinReply>,
-        join: Join,
+        join: ClassicJoinRequest,
         out: &mut Outbox,
     ) {
         let held_by = join
             .instance_id
             .as_ref()
-            .and_then(|id| self.metadata.statics.get(id))
+            .and_then(|id| self.metadata.static_members.get(id))
             .cloned();
         match held_by {
             None => self.add_member(now, join.fresh_member_id.clone(), ticket, join, out),
@@ -118,27 +119,34 @@ impl ClassicGroup {
 
     /// Whether the group is stable and would choose the same protocol if the member's protocols
     /// were replaced by `protocols`. If so, the member's restart needs no rebalance.
-    fn keeps_protocol(&self, id: &Name, offer: &[Protocol]) -> bool {
-        let offers = self.metadata.members.values().map(|member| {
+    fn keeps_protocol(&self, id: &Name, protocols: &[Protocol]) -> bool {
+        let member_protocols = self.metadata.members.values().map(|member| {
             if member.id == *id {
-                offer
+                protocols
             } else {
                 &*member.protocols
             }
         });
-        matches!(self.phase, Phase::Stable) && elect_protocol(offers) == self.metadata.protocol
+        matches!(self.phase, Phase::Stable)
+            && elect_protocol(member_protocols) == self.metadata.protocol
     }
 
     fn write_replacement(&mut self, replacement: Replacement, out: &mut Outbox) {
         let record = self.metadata.record_with(&replacement);
         self.write(
-            Change::Replacement(Box::new(replacement)),
+            MembershipChange::Replacement(Box::new(replacement)),
             vec![record],
             out,
         );
     }
 
-    fn join_known(&mut self, now: Millis, ticket: Ticket<JoinReply>, join: Join, out: &mut Outbox) {
+    fn join_known(
+        &mut self,
+        now: Millis,
+        ticket: Ticket<JoinReply>,
+        join: ClassicJoinRequest,
+        out: &mut Outbox,
+    ) {
         let id = join.member_id.clone();
         if join.instance_id.is_none() && self.metadata.pending.remove(&id).is_some() {
             self.add_member(now, id, ticket, join, out);
@@ -149,14 +157,20 @@ impl ClassicGroup {
         }
     }
 
-    fn rejoin(&mut self, now: Millis, ticket: Ticket<JoinReply>, join: Join, out: &mut Outbox) {
+    fn rejoin(
+        &mut self,
+        now: Millis,
+        ticket: Ticket<JoinReply>,
+        join: ClassicJoinRequest,
+        out: &mut Outbox,
+    ) {
         let id = join.member_id.clone();
         let leads = self.metadata.leader.as_ref() == Some(&id);
         let unchanged = self
             .metadata
             .members
             .get(&id)
-            .is_some_and(|member| member.offers(&join.protocols));
+            .is_some_and(|member| member.has_protocols(&join.protocols));
         match self.phase {
             // The previous response was lost, so it is repeated.
             Phase::Completing if unchanged => {
@@ -186,7 +200,7 @@ impl ClassicGroup {
         now: Millis,
         id: Name,
         ticket: Ticket<JoinReply>,
-        join: Join,
+        join: ClassicJoinRequest,
         out: &mut Outbox,
     ) {
         if self.metadata.members.is_empty() {
@@ -197,14 +211,16 @@ impl ClassicGroup {
             ..
         } = &mut self.phase
         {
-            initial.newcomer = true;
+            initial.has_new_member = true;
         }
         if let Some(instance) = &join.instance_id {
-            self.metadata.statics.insert(instance.clone(), id.clone());
+            self.metadata
+                .static_members
+                .insert(instance.clone(), id.clone());
         }
-        let reason = format!("{id} joins{}", in_its_words(join.reason.as_ref()));
-        let seniority = self.metadata.seniority();
-        let member = newcomer(now, id.clone(), seniority, ticket, join);
+        let reason = format!("{id} joins{}", reason_suffix(join.reason.as_ref()));
+        let join_order = self.metadata.next_join_order();
+        let member = new_member(now, id.clone(), join_order, ticket, join);
         self.metadata.members.insert(id, member);
         self.rebalance(now, &reason, out);
     }
@@ -214,37 +230,37 @@ impl ClassicGroup {
         now: Millis,
         id: &Name,
         ticket: Ticket<JoinReply>,
-        join: Join,
+        join: ClassicJoinRequest,
         why: &str,
         out: &mut Outbox,
     ) {
         let Some(member) = self.metadata.members.get_mut(id) else {
-            out.reply(ticket.accept(JoinReply::Refused(Refusal::UnknownMember)));
+            out.reply(ticket.accept(JoinReply::Refused(GroupError::UnknownMember)));
             return;
         };
-        let reason = format!("{why}: {id}{}", in_its_words(join.reason.as_ref()));
+        let reason = format!("{why}: {id}{}", reason_suffix(join.reason.as_ref()));
         member.update(join);
         if let Some(earlier) = member.awaiting_join.replace(ticket) {
             // The member has repeated its request, perhaps over a new connection. Only the latest
             // request waits.
-            out.reply(earlier.accept(JoinReply::Refused(Refusal::RebalanceInProgress)));
+            out.reply(earlier.accept(JoinReply::Refused(GroupError::RebalanceInProgress)));
         }
         self.rebalance(now, &reason, out);
     }
 }
 
-fn in_its_words(reason: Option<&Name>) -> String {
+fn reason_suffix(reason: Option<&Name>) -> String {
     reason
         .map(|reason| format!(" ({reason})"))
         .unwrap_or_default()
 }
 
-fn newcomer(
+fn new_member(
     now: Millis,
     id: Name,
-    seniority: u64,
+    join_order: u64,
     ticket: Ticket<JoinReply>,
-    join: Join,
+    join: ClassicJoinRequest,
 ) -> Member {
     Member {
         id,
@@ -255,7 +271,7 @@ fn newcomer(
         session_timeout: join.session_timeout,
         protocols: join.protocols,
         assignment: Bytes::new(),
-        seniority,
+        join_order,
         is_new: true,
         has_synced: false,
         awaiting_join: Some(ticket),

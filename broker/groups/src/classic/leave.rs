@@ -2,9 +2,9 @@
 //!
 //! The group rebalances once, however many members leave in one request.
 
-use super::rebalance::Change;
-use super::state::{ClassicGroup, Writing};
-use crate::event::{LeaveReply, Leaving, Millis, Ticket, Verdict};
+use super::rebalance::MembershipChange;
+use super::state::{ClassicGroup, PendingChange};
+use crate::event::{GroupResult, LeaveReply, LeavingMember, Millis, Ticket};
 use crate::outbox::Outbox;
 use logd_base::text::plural;
 
@@ -13,35 +13,35 @@ impl ClassicGroup {
         &mut self,
         now: Millis,
         ticket: Ticket<LeaveReply>,
-        leaving: Vec<Leaving>,
+        leaving: Vec<LeavingMember>,
         out: &mut Outbox,
     ) {
         let members_before = self.metadata.members.len();
-        let verdicts: Vec<Verdict> = leaving
+        let results: Vec<GroupResult> = leaving
             .iter()
             .map(|leaving| self.metadata.leave(leaving, out))
             .collect();
         if self.metadata.members.len() < members_before {
-            let reason = farewell(&leaving);
+            let reason = leave_reason(&leaving);
             self.membership_shrank(now, &reason, out);
         } else {
             // The rebalance may have been waiting only for a pending member that has now left.
-            self.complete_join_if_all_came(now, out);
+            self.try_complete_join(now, out);
         }
         match &mut self.writing {
             // The last member gets its response only after its removal is committed.
-            Some(Writing {
-                change: Change::Emptied { leaver, .. },
+            Some(PendingChange {
+                change: MembershipChange::Emptied { leave_reply, .. },
                 ..
             }) => {
-                *leaver = Some((ticket, verdicts));
+                *leave_reply = Some((ticket, results));
             }
-            _ => out.reply(ticket.accept(Ok(verdicts))),
+            _ => out.reply(ticket.accept(Ok(results))),
         }
     }
 }
 
-fn farewell(leaving: &[Leaving]) -> String {
+fn leave_reason(leaving: &[LeavingMember]) -> String {
     let reason = leaving.iter().find_map(|leaving| leaving.reason.as_deref());
     format!(
         "{} left ({})",

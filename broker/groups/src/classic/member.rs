@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, Bytes};
 use logd_proto::collect::CollectBTree;
 
-use crate::event::{Join, JoinReply, Millis, Name, Protocol, SyncReply, Ticket};
+use crate::event::{ClassicJoinRequest, JoinReply, Millis, Name, Protocol, SyncReply, Ticket};
 use crate::record::MemberRecord;
 
 /// A new member cannot send heartbeats while its first JoinGroup waits, so only this timeout
@@ -27,7 +27,7 @@ pub(super) struct Member {
     pub(super) protocols: Vec<Protocol>,
     pub(super) assignment: Bytes,
     /// The order of joining. The earliest member becomes leader when there is none.
-    pub(super) seniority: u64,
+    pub(super) join_order: u64,
     /// Not yet part of any generation.
     pub(super) is_new: bool,
     /// Has asked for its assignment in this generation.
@@ -38,7 +38,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn update(&mut self, join: Join) {
+    pub(super) fn update(&mut self, join: ClassicJoinRequest) {
         self.client_id = join.client_id;
         self.client_host = join.client_host;
         self.rebalance_timeout = join.rebalance_timeout;
@@ -52,16 +52,16 @@ impl Member {
 
     /// When the session expires. A waiting request keeps it alive, unless the member is new.
     pub(super) fn expires_at(&self) -> Option<Millis> {
-        let parked = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
-        (!parked || self.is_new).then_some(self.session_deadline)
+        let is_waiting = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
+        (!is_waiting || self.is_new).then_some(self.session_deadline)
     }
 
     /// Whether the member supports exactly these protocols, in this order.
-    pub(super) fn offers(&self, protocols: &[Protocol]) -> bool {
+    pub(super) fn has_protocols(&self, protocols: &[Protocol]) -> bool {
         self.protocols == protocols
     }
 
-    pub(super) fn speaks(&self, protocol: &Name) -> bool {
+    pub(super) fn supports(&self, protocol: &Name) -> bool {
         self.protocols
             .iter()
             .any(|offered| offered.name == *protocol)
@@ -89,7 +89,7 @@ impl Member {
     pub(super) fn restore(
         record: MemberRecord,
         protocol: &Name,
-        seniority: u64,
+        join_order: u64,
         now: Millis,
     ) -> Member {
         Member {
@@ -104,7 +104,7 @@ impl Member {
                 metadata: record.subscription,
             }],
             assignment: record.assignment,
-            seniority,
+            join_order,
             is_new: false,
             has_synced: true,
             awaiting_join: None,
@@ -126,15 +126,17 @@ pub(super) fn metadata_of(protocols: &[Protocol], name: &str) -> Bytes {
 /// The protocol that most members prefer among those that all support. Ties are broken
 /// alphabetically, so that the result is deterministic.
 pub(super) fn elect_protocol<'a>(
-    offers: impl Iterator<Item = &'a [Protocol]> + Clone,
+    member_protocols: impl Iterator<Item = &'a [Protocol]> + Clone,
 ) -> Option<Name> {
-    let names = |offer: &'a [Protocol]| offer.iter().map(|protocol| &protocol.name);
-    let sets = offers
+    let names = |protocols: &'a [Protocol]| protocols.iter().map(|protocol| &protocol.name);
+    let sets = member_protocols
         .clone()
         .map(|o| names(o).collect_btree::<BTreeSet<_>>());
     let common = sets.reduce(|common, offered| &common & &offered)?;
     let mut votes: BTreeMap<&Name, usize> = BTreeMap::new();
-    for choice in offers.filter_map(|offer| names(offer).find(|name| common.contains(name))) {
+    for choice in
+        member_protocols.filter_map(|protocols| names(protocols).find(|name| common.contains(name)))
+    {
         *votes.entry(choice).or_default() += 1;
     }
     let elected = votes

@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::member::{Member, subscribed_topics};
 use crate::event::{
-    Join, JoinReply, Joined, JoinedMember, Leaving, Millis, Name, Protocol, Refusal, SyncReply,
-    Ticket,
+    ClassicJoinRequest, ClassicJoinResponse, GroupError, JoinReply, JoinedMember, LeavingMember,
+    Millis, Name, Protocol, SyncReply, Ticket,
 };
-use crate::offsets::InUse;
+use crate::offsets::TopicsInUse;
 use crate::outbox::Outbox;
 use crate::record::{GroupRecord, MemberRecord, Record};
 
@@ -20,7 +20,7 @@ use crate::record::{GroupRecord, MemberRecord, Record};
 #[derive(Debug)]
 pub(super) struct Replacement {
     pub(super) ticket: Ticket<JoinReply>,
-    pub(super) join: Join,
+    pub(super) join: ClassicJoinRequest,
     pub(super) old_id: Name,
 }
 
@@ -33,10 +33,10 @@ pub(crate) struct ClassicMetadata {
     pub(super) state_since: Option<Millis>,
     pub(super) members: BTreeMap<Name, Member>,
     /// Instance id to member id.
-    pub(super) statics: BTreeMap<Name, Name>,
+    pub(super) static_members: BTreeMap<Name, Name>,
     /// Member ids that were issued but not yet used, with their expiry times.
     pub(super) pending: BTreeMap<Name, Millis>,
-    next_seniority: u64,
+    last_join_order: u64,
 }
 
 impl ClassicMetadata {
@@ -49,11 +49,11 @@ impl ClassicMetadata {
         let protocol = self.protocol.clone().unwrap_or_default();
         for member in record.members {
             if let Some(instance) = &member.instance_id {
-                self.statics
+                self.static_members
                     .insert(instance.clone(), member.member_id.clone());
             }
-            let seniority = self.seniority();
-            let member = Member::restore(member, &protocol, seniority, now);
+            let join_order = self.next_join_order();
+            let member = Member::restore(member, &protocol, join_order, now);
             self.members.insert(member.id.clone(), member);
         }
     }
@@ -119,12 +119,12 @@ impl ClassicMetadata {
         member_id: &Name,
         instance_id: Option<&Name>,
         generation: i32,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         self.check_identity(member_id, instance_id)?;
         if generation == self.generation {
             Ok(())
         } else {
-            Err(Refusal::IllegalGeneration)
+            Err(GroupError::IllegalGeneration)
         }
     }
 
@@ -133,18 +133,18 @@ impl ClassicMetadata {
         &self,
         member_id: &Name,
         instance_id: Option<&Name>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         if let Some(instance) = instance_id {
-            match self.statics.get(instance) {
-                None => return Err(Refusal::UnknownMember),
-                Some(holder) if holder != member_id => return Err(Refusal::FencedInstance),
+            match self.static_members.get(instance) {
+                None => return Err(GroupError::UnknownMember),
+                Some(holder) if holder != member_id => return Err(GroupError::FencedInstance),
                 Some(_) => {}
             }
         }
         if self.members.contains_key(member_id) {
             Ok(())
         } else {
-            Err(Refusal::UnknownMember)
+            Err(GroupError::UnknownMember)
         }
     }
 
@@ -154,30 +154,31 @@ impl ClassicMetadata {
         }
     }
 
-    pub(super) fn seniority(&mut self) -> u64 {
-        self.next_seniority += 1;
-        self.next_seniority
+    pub(super) fn next_join_order(&mut self) -> u64 {
+        self.last_join_order += 1;
+        self.last_join_order
     }
 
-    pub(super) fn subscriptions(&self) -> InUse {
+    pub(super) fn subscriptions(&self) -> TopicsInUse {
         let protocol = self.protocol.clone().unwrap_or_default();
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
             match subscribed_topics(&member.metadata(&protocol)) {
                 Some(more) => topics.extend(more),
-                None => return InUse::Unknown,
+                None => return TopicsInUse::Unknown,
             }
         }
-        InUse::These(topics)
+        TopicsInUse::Topics(topics)
     }
 
-    pub(super) fn supports(&self, join: &Join) -> bool {
-        let speaks = !join.protocol_type.is_empty() && !join.protocols.is_empty();
+    pub(super) fn supports(&self, join: &ClassicJoinRequest) -> bool {
+        let has_protocols = !join.protocol_type.is_empty() && !join.protocols.is_empty();
         let same_type = self.protocol_type.as_ref() == Some(&join.protocol_type);
         // This runs for every join of a rebalance, so it must not compare all pairs of members.
-        let is_common = |offered: &Protocol| self.members.values().all(|m| m.speaks(&offered.name));
+        let is_common =
+            |offered: &Protocol| self.members.values().all(|m| m.supports(&offered.name));
         let in_common = || join.protocols.iter().any(is_common);
-        speaks && (self.members.is_empty() || (same_type && in_common()))
+        has_protocols && (self.members.is_empty() || (same_type && in_common()))
     }
 
     /// The group's record as it will be after the static member is replaced.
@@ -213,28 +214,28 @@ impl ClassicMetadata {
         let new_id = join.fresh_member_id.clone();
         let leader_before = self.leader.clone().unwrap_or_default();
         self.rename(&old_id, &new_id, out);
-        let takes_skip = join.takes_skip;
+        let supports_skip_assignment = join.supports_skip_assignment;
         if let Some(member) = self.members.get_mut(&new_id) {
             member.update(join);
             member.renew_session(now);
         }
-        let seat = self.join_response(&new_id);
-        let answer = if takes_skip {
+        let joined = self.join_response(&new_id);
+        let response = if supports_skip_assignment {
             // The leader sees the members, so it can notice that their topics changed.
-            Joined {
-                skip_assignment: !seat.members.is_empty(),
-                ..seat
+            ClassicJoinResponse {
+                skip_assignment: !joined.members.is_empty(),
+                ..joined
             }
         } else {
             // An old client that learns that it leads would compute a new assignment. Given the
             // former leader's id, it fetches its assignment like any other member.
-            Joined {
+            ClassicJoinResponse {
                 leader: leader_before,
                 members: Vec::new(),
-                ..seat
+                ..joined
             }
         };
-        out.reply(ticket.accept(JoinReply::Joined(answer)));
+        out.reply(ticket.accept(JoinReply::Joined(response)));
     }
 
     /// Gives a member a new id. Waiting requests of the old id are fenced.
@@ -243,14 +244,14 @@ impl ClassicMetadata {
             return;
         };
         if let Some(ticket) = member.awaiting_join.take() {
-            out.reply(ticket.accept(JoinReply::Refused(Refusal::FencedInstance)));
+            out.reply(ticket.accept(JoinReply::Refused(GroupError::FencedInstance)));
         }
         if let Some(ticket) = member.awaiting_sync.take() {
-            out.reply(ticket.accept(Err(Refusal::FencedInstance)));
+            out.reply(ticket.accept(Err(GroupError::FencedInstance)));
         }
         if let Some(instance) = &member.instance_id {
             out.log(format!("{new_id} replaces {old_id} as {instance}"));
-            self.statics.insert(instance.clone(), new_id.clone());
+            self.static_members.insert(instance.clone(), new_id.clone());
         }
         if self.leader.as_ref() == Some(old_id) {
             self.leader = Some(new_id.clone());
@@ -276,21 +277,25 @@ impl ClassicMetadata {
             return;
         };
         if let Some(ticket) = member.awaiting_join.take() {
-            out.reply(ticket.accept(JoinReply::Refused(Refusal::UnknownMember)));
+            out.reply(ticket.accept(JoinReply::Refused(GroupError::UnknownMember)));
         }
         if let Some(ticket) = member.awaiting_sync.take() {
-            out.reply(ticket.accept(Err(Refusal::UnknownMember)));
+            out.reply(ticket.accept(Err(GroupError::UnknownMember)));
         }
         if let Some(instance) = &member.instance_id {
-            self.statics.remove(instance);
+            self.static_members.remove(instance);
         }
         if self.leader.as_ref() == Some(id) {
             self.leader = None;
         }
     }
 
-    pub(super) fn leave(&mut self, leaving: &Leaving, out: &mut Outbox) -> Result<(), Refusal> {
-        let Leaving {
+    pub(super) fn leave(
+        &mut self,
+        leaving: &LeavingMember,
+        out: &mut Outbox,
+    ) -> Result<(), GroupError> {
+        let LeavingMember {
             member_id,
             instance_id,
             ..
@@ -300,7 +305,7 @@ impl ClassicMetadata {
         }
         let held_by = instance_id
             .as_ref()
-            .and_then(|instance| self.statics.get(instance));
+            .and_then(|instance| self.static_members.get(instance));
         let id = match held_by {
             // An administrator removes a static member by its instance id alone.
             Some(holder) if member_id.is_empty() => holder.clone(),
@@ -311,18 +316,23 @@ impl ClassicMetadata {
         Ok(())
     }
 
-    pub(super) fn park_sync(&mut self, id: &Name, ticket: Ticket<SyncReply>, out: &mut Outbox) {
+    pub(super) fn delay_sync(&mut self, id: &Name, ticket: Ticket<SyncReply>, out: &mut Outbox) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
         member.has_synced = true;
         if let Some(earlier) = member.awaiting_sync.replace(ticket) {
-            out.reply(earlier.accept(Err(Refusal::RebalanceInProgress)));
+            out.reply(earlier.accept(Err(GroupError::RebalanceInProgress)));
         }
     }
 
     /// Fails every waiting SyncGroup request.
-    pub(super) fn dismiss_syncs(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
+    pub(super) fn fail_waiting_syncs(
+        &mut self,
+        now: Millis,
+        refusal: GroupError,
+        out: &mut Outbox,
+    ) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.awaiting_sync.take() {
                 member.renew_session(now);
@@ -333,8 +343,8 @@ impl ClassicMetadata {
 
     /// The longest rebalance timeout of any member. A record from the log may hold a negative one.
     pub(super) fn rebalance_timeout(&self) -> Millis {
-        let asked = self.members.values().map(|member| member.rebalance_timeout);
-        asked.max().unwrap_or(0).max(0)
+        let timeouts = self.members.values().map(|member| member.rebalance_timeout);
+        timeouts.max().unwrap_or(0).max(0)
     }
 
     /// Removes the members that have not rejoined. A static member stays until its session expires.
@@ -353,18 +363,18 @@ impl ClassicMetadata {
 
     /// Keeps the leader if it has rejoined. Otherwise picks the oldest member that has.
     pub(super) fn elect_leader(&self) -> Option<Name> {
-        let came = |member: &&Member| member.awaiting_join.is_some();
+        let has_rejoined = |member: &&Member| member.awaiting_join.is_some();
         let incumbent = self
             .leader
             .as_ref()
             .and_then(|id| self.members.get(id))
-            .filter(came);
+            .filter(has_rejoined);
         incumbent
             .or_else(|| {
                 self.members
                     .values()
-                    .filter(came)
-                    .min_by_key(|member| member.seniority)
+                    .filter(has_rejoined)
+                    .min_by_key(|member| member.join_order)
             })
             .map(|member| member.id.clone())
     }
@@ -376,13 +386,13 @@ impl ClassicMetadata {
         protocol: Option<Name>,
         leader: Option<Name>,
         state_since: Millis,
-        share: impl Fn(&Member) -> Bytes,
+        assignment_of: impl Fn(&Member) -> Bytes,
     ) -> Record {
         let name = protocol.clone().unwrap_or_default();
         let members = self
             .members
             .values()
-            .map(|member| member.record(&name, share(member)))
+            .map(|member| member.record(&name, assignment_of(member)))
             .collect();
         Record::Group(Some(GroupRecord {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
@@ -395,9 +405,9 @@ impl ClassicMetadata {
     }
 
     /// A member's JoinGroup response for the current generation. The leader's lists all members.
-    pub(super) fn join_response(&self, member_id: &Name) -> Joined {
+    pub(super) fn join_response(&self, member_id: &Name) -> ClassicJoinResponse {
         let leads = self.leader.as_ref() == Some(member_id);
-        Joined {
+        ClassicJoinResponse {
             generation: self.generation,
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             protocol: self.protocol.clone().unwrap_or_default(),
@@ -425,7 +435,7 @@ impl ClassicMetadata {
     }
 }
 
-fn substitute(group: &mut GroupRecord, old_id: &Name, join: &Join, protocol: &Name) {
+fn substitute(group: &mut GroupRecord, old_id: &Name, join: &ClassicJoinRequest, protocol: &Name) {
     for member in group
         .members
         .iter_mut()

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::member::elect_protocol;
 use super::metadata::Replacement;
 use super::state::{ClassicGroup, Phase};
-use crate::event::{JoinReply, Millis, Name, Parked, Refusal, WriteError};
+use crate::event::{DelayedReply, GroupError, JoinReply, Millis, Name, WriteError};
 use crate::outbox::Outbox;
 use logd_base::text::plural;
 
@@ -18,20 +18,20 @@ use logd_base::text::plural;
 const EMPTYING_RETRY_MS: Millis = 1_000;
 
 /// The minimum wait for static members when none has rejoined, whatever their rebalance timeout.
-const STATICS_WAIT_MS: Millis = 1_000;
+const STATIC_MEMBERS_WAIT_MS: Millis = 1_000;
 
 /// The initial rebalance delay of a group that was empty.
 #[derive(Debug)]
-pub(super) struct Initial {
+pub(super) struct InitialDelay {
     /// How much longer new members may extend the delay.
-    left: Millis,
+    remaining: Millis,
     /// Whether a member has joined since the delay was last extended.
-    pub(super) newcomer: bool,
+    pub(super) has_new_member: bool,
 }
 
 /// A change of the membership that takes effect when its record is committed.
 #[derive(Debug)]
-pub(super) enum Change {
+pub(super) enum MembershipChange {
     /// The next generation, with members.
     Generation {
         generation: i32,
@@ -43,11 +43,11 @@ pub(super) enum Change {
     Emptied {
         generation: i32,
         since: Millis,
-        leaver: Option<Parked>,
+        leave_reply: Option<DelayedReply>,
     },
     /// The assignment that the leader computed.
     Assignment {
-        shares: BTreeMap<Name, Bytes>,
+        assignments: BTreeMap<Name, Bytes>,
         since: Millis,
     },
     /// A static member came back under a new id, and nothing else changes.
@@ -58,7 +58,7 @@ impl ClassicGroup {
     /// Starts a rebalance, or tries to complete the one in progress.
     pub(super) fn rebalance(&mut self, now: Millis, reason: &str, out: &mut Outbox) {
         match self.phase {
-            Phase::Preparing { .. } => self.complete_join_if_all_came(now, out),
+            Phase::Preparing { .. } => self.try_complete_join(now, out),
             Phase::Empty | Phase::Completing | Phase::Stable => {
                 self.prepare_rebalance(now, reason, out);
             }
@@ -74,7 +74,7 @@ impl ClassicGroup {
 
     fn prepare_rebalance(&mut self, now: Millis, reason: &str, out: &mut Outbox) {
         self.metadata
-            .dismiss_syncs(now, Refusal::RebalanceInProgress, out);
+            .fail_waiting_syncs(now, GroupError::RebalanceInProgress, out);
         self.sync_deadline = None;
         out.log(format!(
             "rebalances after generation {}: {reason}",
@@ -83,10 +83,10 @@ impl ClassicGroup {
         let timeout = self.metadata.rebalance_timeout();
         if matches!(self.phase, Phase::Empty) {
             let delay = self.limits.initial_rebalance_delay_ms;
-            let left = timeout.saturating_sub(delay).max(0);
-            let initial = Some(Initial {
-                left,
-                newcomer: false,
+            let remaining = timeout.saturating_sub(delay).max(0);
+            let initial = Some(InitialDelay {
+                remaining,
+                has_new_member: false,
             });
             self.phase = Phase::Preparing {
                 deadline: now.saturating_add(delay),
@@ -100,19 +100,19 @@ impl ClassicGroup {
                 deadline: now.saturating_add(timeout),
                 initial: None,
             };
-            self.complete_join_if_all_came(now, out);
+            self.try_complete_join(now, out);
         }
     }
 
     /// The initial rebalance delay is never cut short, because more members are expected.
-    pub(super) fn complete_join_if_all_came(&mut self, now: Millis, out: &mut Outbox) {
-        let all_came = self
+    pub(super) fn try_complete_join(&mut self, now: Millis, out: &mut Outbox) {
+        let all_rejoined = self
             .metadata
             .members
             .values()
             .all(|member| member.awaiting_join.is_some());
         let waits_for_all = matches!(self.phase, Phase::Preparing { initial: None, .. });
-        if waits_for_all && all_came && self.metadata.pending.is_empty() {
+        if waits_for_all && all_rejoined && self.metadata.pending.is_empty() {
             self.complete_join(now, out);
         }
     }
@@ -123,12 +123,12 @@ impl ClassicGroup {
             deadline,
             initial: Some(initial),
         } = &mut self.phase
-            && initial.newcomer
-            && initial.left > 0
+            && initial.has_new_member
+            && initial.remaining > 0
         {
-            let wait = delay.min(initial.left);
-            initial.left -= wait;
-            initial.newcomer = false;
+            let wait = delay.min(initial.remaining);
+            initial.remaining -= wait;
+            initial.has_new_member = false;
             *deadline = now.saturating_add(wait);
         } else {
             self.complete_join(now, out);
@@ -144,7 +144,10 @@ impl ClassicGroup {
             self.write_generation(out.timestamp(now), generation, leader, out);
         } else {
             // Only static members are left, and none has rejoined yet. They stay in the group.
-            let wait = self.metadata.rebalance_timeout().max(STATICS_WAIT_MS);
+            let wait = self
+                .metadata
+                .rebalance_timeout()
+                .max(STATIC_MEMBERS_WAIT_MS);
             self.phase = Phase::Preparing {
                 deadline: now.saturating_add(wait),
                 initial: None,
@@ -156,22 +159,22 @@ impl ClassicGroup {
         let record = self
             .metadata
             .record(generation, None, None, since, |_| Bytes::new());
-        let change = Change::Emptied {
+        let change = MembershipChange::Emptied {
             generation,
             since,
-            leaver: None,
+            leave_reply: None,
         };
         self.write(change, vec![record], out);
     }
 
     fn write_generation(&mut self, since: Millis, generation: i32, leader: Name, out: &mut Outbox) {
-        let offers = self
+        let member_protocols = self
             .metadata
             .members
             .values()
             .map(|member| &*member.protocols);
         // Joins without a protocol in common were refused, so there is one.
-        let protocol = elect_protocol(offers).unwrap_or_default();
+        let protocol = elect_protocol(member_protocols).unwrap_or_default();
         let record = self.metadata.record(
             generation,
             Some(protocol.clone()),
@@ -180,7 +183,7 @@ impl ClassicGroup {
             // Empty assignments tell a reader of the log that the leader has not yet sent any.
             |_| Bytes::new(),
         );
-        let change = Change::Generation {
+        let change = MembershipChange::Generation {
             generation,
             protocol,
             leader,
@@ -190,9 +193,9 @@ impl ClassicGroup {
     }
 
     /// Applies a change whose record is committed.
-    pub(super) fn apply(&mut self, now: Millis, change: Change, out: &mut Outbox) {
+    pub(super) fn apply(&mut self, now: Millis, change: MembershipChange, out: &mut Outbox) {
         match change {
-            Change::Generation {
+            MembershipChange::Generation {
                 generation,
                 protocol,
                 leader,
@@ -202,10 +205,10 @@ impl ClassicGroup {
                 self.metadata.leader = Some(leader);
                 self.begin_generation(now, generation, since, out);
             }
-            Change::Emptied {
+            MembershipChange::Emptied {
                 generation,
                 since,
-                leaver,
+                leave_reply,
             } => {
                 self.phase = Phase::Empty;
                 self.metadata.generation = generation;
@@ -213,12 +216,16 @@ impl ClassicGroup {
                 self.metadata.leader = None;
                 self.metadata.state_since = Some(since);
                 out.log(format!("empty at generation {generation}"));
-                if let Some((ticket, verdicts)) = leaver {
-                    out.reply(ticket.accept(Ok(verdicts)));
+                if let Some((ticket, results)) = leave_reply {
+                    out.reply(ticket.accept(Ok(results)));
                 }
             }
-            Change::Assignment { shares, since } => self.assign(now, shares, since, out),
-            Change::Replacement(replacement) => self.metadata.replace(now, *replacement, out),
+            MembershipChange::Assignment { assignments, since } => {
+                self.assign(now, assignments, since, out)
+            }
+            MembershipChange::Replacement(replacement) => {
+                self.metadata.replace(now, *replacement, out)
+            }
         }
     }
 
@@ -236,8 +243,8 @@ impl ClassicGroup {
             member.renew_session(now);
         }
         self.begin_assignment(now);
-        let seats: Vec<Name> = self.metadata.members.keys().cloned().collect();
-        for id in seats {
+        let member_ids: Vec<Name> = self.metadata.members.keys().cloned().collect();
+        for id in member_ids {
             let ticket = self
                 .metadata
                 .members
@@ -259,29 +266,35 @@ impl ClassicGroup {
     }
 
     /// Handles a failed write. No client has learned of the change, so the group stays as it was.
-    pub(super) fn undo(&mut self, now: Millis, change: Change, why: WriteError, out: &mut Outbox) {
+    pub(super) fn on_write_failed(
+        &mut self,
+        now: Millis,
+        change: MembershipChange,
+        why: WriteError,
+        out: &mut Outbox,
+    ) {
         let refusal = match why {
-            WriteError::Unavailable | WriteError::Overloaded => Refusal::NotAvailable,
-            WriteError::TooLarge => Refusal::GroupTooLarge,
+            WriteError::Unavailable | WriteError::Overloaded => GroupError::NotAvailable,
+            WriteError::TooLarge => GroupError::GroupTooLarge,
         };
         out.log(format!("a change was not written: {why}"));
         match change {
-            Change::Generation { .. } => self.send_joiners_back(now, refusal, out),
-            Change::Emptied { leaver, .. } => {
+            MembershipChange::Generation { .. } => self.fail_waiting_joins(now, refusal, out),
+            MembershipChange::Emptied { leave_reply, .. } => {
                 let deadline = now.saturating_add(EMPTYING_RETRY_MS);
                 self.phase = Phase::Preparing {
                     deadline,
                     initial: None,
                 };
-                if let Some((ticket, _)) = leaver {
+                if let Some((ticket, _)) = leave_reply {
                     out.reply(ticket.accept(Err(refusal)));
                 }
             }
-            Change::Assignment { .. } => {
-                self.metadata.dismiss_syncs(now, refusal, out);
+            MembershipChange::Assignment { .. } => {
+                self.metadata.fail_waiting_syncs(now, refusal, out);
                 self.rebalance(now, "the assignment could not be written", out);
             }
-            Change::Replacement(replacement) => {
+            MembershipChange::Replacement(replacement) => {
                 out.reply(replacement.ticket.accept(JoinReply::Refused(refusal)));
             }
         }
@@ -289,7 +302,12 @@ impl ClassicGroup {
 
     /// Fails the waiting JoinGroup requests. The members stay for one more rebalance timeout, so
     /// that they can retry.
-    pub(super) fn send_joiners_back(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
+    pub(super) fn fail_waiting_joins(
+        &mut self,
+        now: Millis,
+        refusal: GroupError,
+        out: &mut Outbox,
+    ) {
         for member in self.metadata.members.values_mut() {
             if let Some(ticket) = member.awaiting_join.take() {
                 member.is_new = false;

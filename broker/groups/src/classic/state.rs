@@ -6,11 +6,12 @@
 
 use super::member::Member;
 use super::metadata::ClassicMetadata;
-use super::rebalance::{Change, Initial};
+use super::rebalance::{InitialDelay, MembershipChange};
 use crate::event::{
-    Description, Heartbeat, MemberDescription, Millis, Name, Refusal, Token, WriteError,
+    ClassicDescription, ClassicHeartbeat, GroupError, MemberDescription, Millis, Name, WriteError,
+    WriteToken,
 };
-use crate::limits::Limits;
+use crate::limits::GroupLimits;
 use crate::outbox::Outbox;
 use crate::record::Record;
 use logd_base::text::plural;
@@ -18,7 +19,7 @@ use logd_base::text::plural;
 /// Stored as the state's timestamp when a stable group has only empty assignments. This tells it
 /// apart from a generation that still waits for its leader's assignment, whose record has a real
 /// timestamp.
-pub(super) const STABLE_WITHOUT_SHARES: Millis = -1;
+pub(super) const STABLE_WITHOUT_ASSIGNMENTS: Millis = -1;
 
 #[derive(Debug)]
 pub(super) enum Phase {
@@ -29,7 +30,7 @@ pub(super) enum Phase {
         /// Members that have not joined by then are removed.
         deadline: Millis,
         /// Set while a group that was empty waits for more members.
-        initial: Option<Initial>,
+        initial: Option<InitialDelay>,
     },
     /// A generation has begun; its leader computes the assignment.
     Completing,
@@ -39,24 +40,24 @@ pub(super) enum Phase {
 
 /// A change of the membership that is being written.
 #[derive(Debug)]
-pub(super) struct Writing {
-    pub(super) token: Token,
-    pub(super) change: Change,
+pub(super) struct PendingChange {
+    pub(super) token: WriteToken,
+    pub(super) change: MembershipChange,
 }
 
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
-    pub limits: Limits,
+    pub limits: GroupLimits,
     pub(super) phase: Phase,
     pub metadata: ClassicMetadata,
     /// Members of this generation that have not asked for their assignment by then are removed.
     pub(super) sync_deadline: Option<Millis>,
-    pub(super) writing: Option<Writing>,
+    pub(super) writing: Option<PendingChange>,
 }
 
 impl ClassicGroup {
     /// A group in which nothing has happened yet.
-    pub fn new(limits: Limits) -> ClassicGroup {
+    pub fn new(limits: GroupLimits) -> ClassicGroup {
         ClassicGroup {
             limits,
             phase: Phase::Empty,
@@ -67,11 +68,11 @@ impl ClassicGroup {
     }
 
     /// Starts the timers of a group that was loaded from the log.
-    pub fn wake(&mut self, now: Millis, out: &mut Outbox) {
+    pub fn activate(&mut self, now: Millis, out: &mut Outbox) {
         for member in self.metadata.members.values_mut() {
             member.renew_session(now);
         }
-        let is_dealt = self.metadata.state_since == Some(STABLE_WITHOUT_SHARES)
+        let is_assigned = self.metadata.state_since == Some(STABLE_WITHOUT_ASSIGNMENTS)
             || self
                 .metadata
                 .members
@@ -83,7 +84,7 @@ impl ClassicGroup {
             // Only a conversion from a consumer group writes members without a leader.
             self.phase = Phase::Stable;
             self.rebalance(now, "converted from the consumer protocol", out);
-        } else if !is_dealt {
+        } else if !is_assigned {
             // The generation was written when it began; its assignment never was. Its members
             // are still about to ask for it.
             self.begin_assignment(now);
@@ -140,13 +141,13 @@ impl ClassicGroup {
     }
 
     /// Tells the members that wait in JoinGroup or SyncGroup to rejoin.
-    pub fn dismiss_waiting(&mut self, now: Millis, out: &mut Outbox) {
+    pub fn fail_waiting_requests(&mut self, now: Millis, out: &mut Outbox) {
         self.metadata
-            .dismiss_syncs(now, Refusal::RebalanceInProgress, out);
-        self.send_joiners_back(now, Refusal::RebalanceInProgress, out);
+            .fail_waiting_syncs(now, GroupError::RebalanceInProgress, out);
+        self.fail_waiting_joins(now, GroupError::RebalanceInProgress, out);
     }
 
-    pub fn describe(&self) -> Description {
+    pub fn describe(&self) -> ClassicDescription {
         let stable = matches!(self.phase, Phase::Stable);
         let protocol = self
             .metadata
@@ -176,7 +177,7 @@ impl ClassicGroup {
                 },
             })
             .collect();
-        Description {
+        ClassicDescription {
             state: self.state_name(),
             protocol_type: self.metadata.protocol_type.clone().unwrap_or_default(),
             protocol,
@@ -184,7 +185,11 @@ impl ClassicGroup {
         }
     }
 
-    pub fn on_heartbeat(&mut self, now: Millis, heartbeat: &Heartbeat) -> Result<(), Refusal> {
+    pub fn on_heartbeat(
+        &mut self,
+        now: Millis,
+        heartbeat: &ClassicHeartbeat,
+    ) -> Result<(), GroupError> {
         self.metadata.check_member(
             &heartbeat.member_id,
             heartbeat.instance_id.as_ref(),
@@ -192,9 +197,9 @@ impl ClassicGroup {
         )?;
         self.metadata.renew_session(now, &heartbeat.member_id);
         match self.phase {
-            Phase::Preparing { .. } => Err(Refusal::RebalanceInProgress),
+            Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
             Phase::Completing | Phase::Stable => Ok(()),
-            Phase::Empty => Err(Refusal::UnknownMember),
+            Phase::Empty => Err(GroupError::UnknownMember),
         }
     }
 
@@ -216,49 +221,54 @@ impl ClassicGroup {
     fn expire_members(&mut self, now: Millis, out: &mut Outbox) {
         let pending_before = self.metadata.pending.len();
         self.metadata.pending.retain(|_, deadline| *deadline > now);
-        let silent: Vec<Name> = self
+        let expired: Vec<Name> = self
             .metadata
             .members
             .values()
             .filter(|member| member.expires_at().is_some_and(|deadline| deadline <= now))
             .map(|member| member.id.clone())
             .collect();
-        for id in &silent {
+        for id in &expired {
             self.metadata.remove_member(id, out);
         }
-        if let Some(first) = silent.first() {
+        if let Some(first) = expired.first() {
             let reason = format!(
                 "the session of {} timed out, first {first}",
-                plural(silent.len(), "member")
+                plural(expired.len(), "member")
             );
             self.membership_shrank(now, &reason, out);
         } else if self.metadata.pending.len() < pending_before {
-            self.complete_join_if_all_came(now, out);
+            self.try_complete_join(now, out);
         }
     }
 
     /// Sends a change of the membership to the log.
-    pub(super) fn write(&mut self, change: Change, records: Vec<Record>, out: &mut Outbox) {
+    pub(super) fn write(
+        &mut self,
+        change: MembershipChange,
+        records: Vec<Record>,
+        out: &mut Outbox,
+    ) {
         let token = out.token();
         assert!(
             self.writing.is_none(),
             "a second change of the membership is being written"
         );
-        self.writing = Some(Writing { token, change });
+        self.writing = Some(PendingChange { token, change });
         out.persist(token, records, None);
     }
 
     pub fn on_written(
         &mut self,
         now: Millis,
-        token: Token,
+        token: WriteToken,
         outcome: Result<(), WriteError>,
         out: &mut Outbox,
     ) {
         if let Some(writing) = self.writing.take_if(|writing| writing.token == token) {
             match outcome {
                 Ok(()) => self.apply(now, writing.change, out),
-                Err(why) => self.undo(now, writing.change, why, out),
+                Err(why) => self.on_write_failed(now, writing.change, why, out),
             }
         }
     }

@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use logd_proto::collect::CollectBTree;
 
-use super::rebalance::Change;
-use super::state::{ClassicGroup, Phase, STABLE_WITHOUT_SHARES};
-use crate::event::{Millis, Name, Refusal, Sync, SyncReply, Synced, Ticket};
+use super::rebalance::MembershipChange;
+use super::state::{ClassicGroup, Phase, STABLE_WITHOUT_ASSIGNMENTS};
+use crate::event::{
+    ClassicSyncRequest, ClassicSyncResponse, GroupError, Millis, Name, SyncReply, Ticket,
+};
 use crate::outbox::Outbox;
 use logd_base::text::plural;
 
@@ -19,44 +21,49 @@ impl ClassicGroup {
         &mut self,
         now: Millis,
         ticket: Ticket<SyncReply>,
-        sync: Sync,
+        sync: ClassicSyncRequest,
         out: &mut Outbox,
     ) {
         if let Err(refusal) = self.check_sync(&sync) {
             out.reply(ticket.accept(Err(refusal)));
         } else if matches!(self.phase, Phase::Completing) {
-            self.metadata.park_sync(&sync.member_id, ticket, out);
+            self.metadata.delay_sync(&sync.member_id, ticket, out);
             if self.metadata.leader.as_ref() == Some(&sync.member_id) {
                 self.write_assignment(now, sync.assignments, out);
             }
         } else {
-            let answer = self.share(now, &sync.member_id);
-            out.reply(ticket.accept(answer));
+            let response = self.sync_member(now, &sync.member_id);
+            out.reply(ticket.accept(response));
         }
     }
 
-    fn check_sync(&self, sync: &Sync) -> Result<(), Refusal> {
+    fn check_sync(&self, sync: &ClassicSyncRequest) -> Result<(), GroupError> {
         self.metadata
             .check_member(&sync.member_id, sync.instance_id.as_ref(), sync.generation)?;
-        let differs = |said: &Option<Name>, ours: &Option<Name>| said.is_some() && said != ours;
+        let differs =
+            |reported: &Option<Name>, ours: &Option<Name>| reported.is_some() && reported != ours;
         if differs(&sync.protocol_type, &self.metadata.protocol_type)
             || differs(&sync.protocol, &self.metadata.protocol)
         {
-            return Err(Refusal::InconsistentProtocol);
+            return Err(GroupError::InconsistentProtocol);
         }
         match self.phase {
             Phase::Completing | Phase::Stable => Ok(()),
-            Phase::Preparing { .. } => Err(Refusal::RebalanceInProgress),
-            Phase::Empty => Err(Refusal::UnknownMember),
+            Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
+            Phase::Empty => Err(GroupError::UnknownMember),
         }
     }
 
     fn write_assignment(&mut self, now: Millis, assignments: Vec<(Name, Bytes)>, out: &mut Outbox) {
-        let shares: BTreeMap<Name, Bytes> = assignments.into_iter().collect_btree();
-        let has_share = |id| shares.get(id).is_some_and(|share| !share.is_empty());
-        let since = match self.metadata.members.keys().any(has_share) {
+        let by_member: BTreeMap<Name, Bytes> = assignments.into_iter().collect_btree();
+        let has_assignment = |id| {
+            by_member
+                .get(id)
+                .is_some_and(|assignment| !assignment.is_empty())
+        };
+        let since = match self.metadata.members.keys().any(has_assignment) {
             true => out.timestamp(now),
-            false => STABLE_WITHOUT_SHARES,
+            false => STABLE_WITHOUT_ASSIGNMENTS,
         };
         let record = self.metadata.record(
             self.metadata.generation,
@@ -64,21 +71,28 @@ impl ClassicGroup {
             self.metadata.leader.clone(),
             since,
             // A member that the leader left out gets an empty assignment.
-            |member| shares.get(&member.id).cloned().unwrap_or_default(),
+            |member| by_member.get(&member.id).cloned().unwrap_or_default(),
         );
-        self.write(Change::Assignment { shares, since }, vec![record], out);
+        self.write(
+            MembershipChange::Assignment {
+                assignments: by_member,
+                since,
+            },
+            vec![record],
+            out,
+        );
     }
 
     /// Applies a committed assignment, and responds to the waiting members.
     pub(super) fn assign(
         &mut self,
         now: Millis,
-        mut shares: BTreeMap<Name, Bytes>,
+        mut by_member: BTreeMap<Name, Bytes>,
         since: Millis,
         out: &mut Outbox,
     ) {
         for member in self.metadata.members.values_mut() {
-            member.assignment = shares.remove(&member.id).unwrap_or_default();
+            member.assignment = by_member.remove(&member.id).unwrap_or_default();
         }
         self.phase = Phase::Stable;
         self.metadata.state_since = Some(since);
@@ -91,33 +105,33 @@ impl ClassicGroup {
                 .get_mut(&id)
                 .and_then(|member| member.awaiting_sync.take());
             if let Some(ticket) = ticket {
-                let answer = self.share(now, &id);
-                out.reply(ticket.accept(answer));
+                let response = self.sync_member(now, &id);
+                out.reply(ticket.accept(response));
             }
         }
-        self.end_sync_wait_if_all_came();
+        self.clear_sync_deadline_if_all_synced();
     }
 
-    fn share(&mut self, now: Millis, id: &Name) -> SyncReply {
+    fn sync_member(&mut self, now: Millis, id: &Name) -> SyncReply {
         let protocol_type = self.metadata.protocol_type.clone().unwrap_or_default();
         let protocol = self.metadata.protocol.clone().unwrap_or_default();
         let member = self
             .metadata
             .members
             .get_mut(id)
-            .ok_or(Refusal::UnknownMember)?;
+            .ok_or(GroupError::UnknownMember)?;
         member.has_synced = true;
         member.renew_session(now);
         let assignment = member.assignment.clone();
-        self.end_sync_wait_if_all_came();
-        Ok(Synced {
+        self.clear_sync_deadline_if_all_synced();
+        Ok(ClassicSyncResponse {
             protocol_type,
             protocol,
             assignment,
         })
     }
 
-    fn end_sync_wait_if_all_came(&mut self) {
+    fn clear_sync_deadline_if_all_synced(&mut self) {
         let stable = matches!(self.phase, Phase::Stable);
         if stable
             && self

@@ -8,8 +8,9 @@ use super::messages::{MemberState, PROTOCOL_TYPE};
 use super::state::{ConsumerGroup, Context, Member};
 use crate::catalog::Catalog;
 use crate::event::{
-    Heartbeat, Join, JoinReply, Joined, LeaveReply, Leaving, Millis, Name, Protocol, Refusal, Sync,
-    SyncReply, Synced, Ticket, Verdict,
+    ClassicHeartbeat, ClassicJoinRequest, ClassicJoinResponse, ClassicSyncRequest,
+    ClassicSyncResponse, GroupError, GroupResult, JoinReply, LeaveReply, LeavingMember, Millis,
+    Name, Protocol, SyncReply, Ticket,
 };
 use bytes::Bytes;
 use logd_base::config::group::MigrationPolicy;
@@ -102,7 +103,12 @@ impl Member {
 }
 
 impl ConsumerGroup {
-    pub fn on_classic_join(&mut self, ticket: Ticket<JoinReply>, join: Join, cx: &mut Context<'_>) {
+    pub fn on_classic_join(
+        &mut self,
+        ticket: Ticket<JoinReply>,
+        join: ClassicJoinRequest,
+        cx: &mut Context<'_>,
+    ) {
         let (reply, change) = self
             .classic_join(join, cx)
             .unwrap_or_else(|refusal| (JoinReply::Refused(refusal), 0));
@@ -113,16 +119,16 @@ impl ConsumerGroup {
 
     fn classic_join(
         &mut self,
-        join: Join,
+        join: ClassicJoinRequest,
         cx: &mut Context<'_>,
-    ) -> Result<(JoinReply, Sequence), Refusal> {
+    ) -> Result<(JoinReply, Sequence), GroupError> {
         if !(cx.limits.session_timeout_ms_min..=cx.limits.session_timeout_ms_max)
             .contains(&join.session_timeout)
         {
-            return Err(Refusal::InvalidSessionTimeout);
+            return Err(GroupError::InvalidSessionTimeout);
         }
         cx.journal.check_capacity()?;
-        self.check_room(&join.member_id, join.instance_id.as_ref(), cx.limits)?;
+        self.check_size_limit(&join.member_id, join.instance_id.as_ref(), cx.limits)?;
         // Members from before a change of the policy may stay.
         let known = match &join.instance_id {
             Some(instance) => self.instances.get(instance),
@@ -132,7 +138,7 @@ impl ConsumerGroup {
         if cx.limits.consumer.migration_policy == MigrationPolicy::Disabled
             && !known.is_some_and(Member::is_classic)
         {
-            return Err(Refusal::InconsistentProtocol);
+            return Err(GroupError::InconsistentProtocol);
         }
         // A later downgrade needs a protocol that all classic members support.
         let classic = self.members.values().filter(|member| member.is_classic());
@@ -147,10 +153,13 @@ impl ConsumerGroup {
             .protocols
             .first()
             .filter(|_| is_supported)
-            .ok_or(Refusal::InconsistentProtocol)?
+            .ok_or(GroupError::InconsistentProtocol)?
             .name
             .clone();
-        if join.member_id.is_empty() && join.takes_member_id && join.instance_id.is_none() {
+        if join.member_id.is_empty()
+            && join.supports_member_id_required
+            && join.instance_id.is_none()
+        {
             return Ok((JoinReply::MemberIdRequired(join.fresh_member_id), 0));
         }
         let parsed = parse_subscription(
@@ -159,7 +168,7 @@ impl ConsumerGroup {
             join.rebalance_timeout,
             cx.catalog,
         );
-        let (mut metadata, mut owned) = parsed.ok_or(Refusal::InconsistentProtocol)?;
+        let (mut metadata, mut owned) = parsed.ok_or(GroupError::InconsistentProtocol)?;
 
         let id = if !join.member_id.is_empty() {
             if join.instance_id.is_some() {
@@ -186,7 +195,7 @@ impl ConsumerGroup {
         member.start_rebalance_timer(cx.now);
         let (generation, change) = (member.state.current.epoch, member.last_change);
         self.renew_session(&id, cx.now, cx.limits);
-        let joined = Joined {
+        let joined = ClassicJoinResponse {
             generation,
             protocol_type: join.protocol_type,
             protocol,
@@ -203,10 +212,12 @@ impl ConsumerGroup {
         id: &Name,
         instance_id: Option<&Name>,
         generation: i32,
-    ) -> Result<&Member, Refusal> {
+    ) -> Result<&Member, GroupError> {
         match self.member(id, instance_id)? {
-            member if !member.is_classic() => Err(Refusal::UnknownMember),
-            member if member.state.current.epoch != generation => Err(Refusal::IllegalGeneration),
+            member if !member.is_classic() => Err(GroupError::UnknownMember),
+            member if member.state.current.epoch != generation => {
+                Err(GroupError::IllegalGeneration)
+            }
             member => Ok(member),
         }
     }
@@ -214,7 +225,7 @@ impl ConsumerGroup {
     pub fn on_classic_sync(
         &mut self,
         ticket: Ticket<SyncReply>,
-        sync: &Sync,
+        sync: &ClassicSyncRequest,
         cx: &mut Context<'_>,
     ) {
         let reply = self.classic_sync(sync, cx);
@@ -226,7 +237,7 @@ impl ConsumerGroup {
             .respond_after(change, cx.out, |written| ticket.accept(written.and(reply)));
     }
 
-    fn classic_sync(&mut self, sync: &Sync, cx: &mut Context<'_>) -> SyncReply {
+    fn classic_sync(&mut self, sync: &ClassicSyncRequest, cx: &mut Context<'_>) -> SyncReply {
         let id = &sync.member_id;
         let member = self.classic_member(id, sync.instance_id.as_ref(), sync.generation)?;
         let is_consumer = sync
@@ -238,8 +249,8 @@ impl ConsumerGroup {
             .find(|(name, _)| sync.protocol.as_ref().is_none_or(|named| named == name));
         let (protocol, _) = protocol
             .filter(|_| is_consumer)
-            .ok_or(Refusal::InconsistentProtocol)?;
-        let synced = Synced {
+            .ok_or(GroupError::InconsistentProtocol)?;
+        let synced = ClassicSyncResponse {
             protocol_type: PROTOCOL_TYPE.into(),
             protocol: protocol.clone(),
             assignment: classic_assignment(&member.state, cx.catalog),
@@ -255,7 +266,11 @@ impl ConsumerGroup {
         Ok(synced)
     }
 
-    pub fn on_classic_heartbeat(&mut self, heartbeat: &Heartbeat, cx: &mut Context<'_>) -> Verdict {
+    pub fn on_classic_heartbeat(
+        &mut self,
+        heartbeat: &ClassicHeartbeat,
+        cx: &mut Context<'_>,
+    ) -> GroupResult {
         let id = &heartbeat.member_id;
         self.update_target(cx);
         let member =
@@ -279,22 +294,22 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    fn request_rejoin(&mut self, id: &Name, cx: &Context<'_>) -> Refusal {
+    fn request_rejoin(&mut self, id: &Name, cx: &Context<'_>) -> GroupError {
         if let Some(member) = self.members.get_mut(id) {
             member.start_rebalance_timer(cx.now);
         }
         self.renew_session(id, cx.now, cx.limits);
-        Refusal::RebalanceInProgress
+        GroupError::RebalanceInProgress
     }
 
     /// LeaveGroup, with which administrators also remove members of the consumer protocol.
     pub fn on_leave(
         &mut self,
         ticket: Ticket<LeaveReply>,
-        leaving: &[Leaving],
+        leaving: &[LeavingMember],
         cx: &mut Context<'_>,
     ) {
-        let verdicts = leaving.iter().map(|leaving| {
+        let results = leaving.iter().map(|leaving| {
             let holder = leaving
                 .instance_id
                 .as_ref()
@@ -307,10 +322,10 @@ impl ConsumerGroup {
             self.remove(&id, "LeaveGroup request", cx);
             Ok(())
         });
-        let verdicts = verdicts.collect();
+        let results = results.collect();
         cx.journal
             .respond_after(cx.journal.last_sequence(), cx.out, |written| {
-                ticket.accept(written.map(|()| verdicts))
+                ticket.accept(written.map(|()| results))
             });
     }
 }

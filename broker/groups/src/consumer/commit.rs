@@ -3,14 +3,14 @@
 
 use super::state::ConsumerGroup;
 use crate::catalog::Catalog;
-use crate::event::{Commit, Name, OffsetToCommit, Refusal, Verdict};
-use crate::offsets::InUse;
+use crate::event::{CommitRequest, GroupError, GroupResult, Name, OffsetToCommit};
+use crate::offsets::TopicsInUse;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use std::collections::BTreeSet;
 
 impl ConsumerGroup {
-    pub fn check_commit(&self, commit: &Commit, transactional: bool) -> Verdict {
+    pub fn check_commit(&self, commit: &CommitRequest, transactional: bool) -> GroupResult {
         let epoch = commit.generation;
         // Producers before KIP-447 do not name a member.
         let is_anonymous = commit.member_id.is_empty() && commit.instance_id.is_none();
@@ -19,7 +19,7 @@ impl ConsumerGroup {
         }
         let member = self.member(&commit.member_id, None)?;
         if !transactional && !member.is_classic() && !commit.supports_member_epoch {
-            return Err(Refusal::CommitVersionTooOld);
+            return Err(GroupError::CommitVersionTooOld);
         }
         let current = &member.state.current;
         // A commit can cross the heartbeat that raises the epoch. It is valid for the partitions
@@ -35,9 +35,9 @@ impl ConsumerGroup {
         if epoch >= 0 && (epoch == current.epoch || commit.offsets.iter().all(is_held_since)) {
             Ok(())
         } else if member.is_classic() {
-            Err(Refusal::IllegalGeneration)
+            Err(GroupError::IllegalGeneration)
         } else {
-            Err(Refusal::StaleMemberEpoch)
+            Err(GroupError::StaleMemberEpoch)
         }
     }
 
@@ -46,7 +46,11 @@ impl ConsumerGroup {
     /// A commit by name resolves to a recreated topic's new ID. While the member still holds the old topic's partition, its
     /// offset may be from either, because clients fetch from the new topic before they are assigned it. Storing an old offset would
     /// skip records. Only a leader epoch above the old topic's shows that the offset is a new one.
-    pub fn offsets_of_deleted_topics(&self, commit: &Commit, catalog: &Catalog) -> BTreeSet<usize> {
+    pub fn offsets_of_deleted_topics(
+        &self,
+        commit: &CommitRequest,
+        catalog: &Catalog,
+    ) -> BTreeSet<usize> {
         let Ok(member) = self.member(&commit.member_id, None) else {
             return BTreeSet::new();
         };
@@ -70,19 +74,19 @@ impl ConsumerGroup {
         refused.map(|(position, _)| position).collect_btree()
     }
 
-    pub fn check_fetch(&self, id: &Name, epoch: i32) -> Verdict {
+    pub fn check_fetch(&self, id: &Name, epoch: i32) -> GroupResult {
         match self.member(id, None)? {
             member if member.state.current.epoch == epoch => Ok(()),
-            member if member.is_classic() => Err(Refusal::IllegalGeneration),
-            _ => Err(Refusal::StaleMemberEpoch),
+            member if member.is_classic() => Err(GroupError::IllegalGeneration),
+            _ => Err(GroupError::StaleMemberEpoch),
         }
     }
 
-    pub fn topics_in_use(&self, catalog: &Catalog) -> InUse {
+    pub fn topics_in_use(&self, catalog: &Catalog) -> TopicsInUse {
         let (mut names, mut matched) = (BTreeSet::new(), BTreeSet::new());
         for member in self.members.values().map(|member| &member.state) {
             if member.metadata.regex.is_some() && self.epoch > self.assignment_epoch {
-                return InUse::Unknown;
+                return TopicsInUse::Unknown;
             }
             names.extend(member.metadata.topics.iter().cloned());
             if member.metadata.regex.is_some() {
@@ -95,6 +99,6 @@ impl ConsumerGroup {
                 .filter_map(|id| catalog.name_of(id))
                 .map(Name::from),
         );
-        InUse::These(names)
+        TopicsInUse::Topics(names)
     }
 }

@@ -5,7 +5,7 @@ use super::messages::{
     ConsumerHeartbeat, HeartbeatResponse, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH,
 };
 use super::state::{ConsumerGroup, Context, Member};
-use crate::event::{Millis, Refusal, Ticket, Verdict};
+use crate::event::{GroupError, GroupResult, Millis, Ticket};
 use logd_proto::consumer_group_records::{CurrentAssignment, MemberMetadata};
 
 /// A member that waits for partitions polls at this interval instead of the configured one.
@@ -15,12 +15,12 @@ const WAITING_INTERVAL_MS: Millis = 250;
 const WAITING_INTERVAL_PER_MEMBER_MS: Millis = 2;
 
 /// A response, and the change that must be committed before it is sent.
-type Outcome = Result<(HeartbeatResponse, Sequence), Refusal>;
+type Outcome = Result<(HeartbeatResponse, Sequence), GroupError>;
 
 impl ConsumerGroup {
     pub fn on_heartbeat(
         &mut self,
-        ticket: Ticket<Result<HeartbeatResponse, Refusal>>,
+        ticket: Ticket<Result<HeartbeatResponse, GroupError>>,
         request: ConsumerHeartbeat,
         cx: &mut Context<'_>,
     ) {
@@ -94,7 +94,7 @@ impl ConsumerGroup {
     }
 
     /// A classic static member stops without notice, so it can be replaced at any time.
-    fn check_instance_released(&self, request: &ConsumerHeartbeat) -> Verdict {
+    fn check_instance_released(&self, request: &ConsumerHeartbeat) -> GroupResult {
         let holder = request
             .instance_id
             .as_ref()
@@ -106,7 +106,7 @@ impl ConsumerGroup {
             Some(holder)
                 if !holder.is_classic() && holder.state.current.epoch != STATIC_LEAVE_EPOCH =>
             {
-                Err(Refusal::UnreleasedInstance)
+                Err(GroupError::UnreleasedInstance)
             }
             _ => Ok(()),
         }
@@ -132,7 +132,7 @@ impl ConsumerGroup {
     }
 }
 
-fn check_epoch(current: &CurrentAssignment, request: &ConsumerHeartbeat) -> Verdict {
+fn check_epoch(current: &CurrentAssignment, request: &ConsumerHeartbeat) -> GroupResult {
     let owns_only_assigned = || {
         request
             .owned
@@ -141,5 +141,5 @@ fn check_epoch(current: &CurrentAssignment, request: &ConsumerHeartbeat) -> Verd
     };
     let is_valid = request.member_epoch == current.epoch
         || (request.member_epoch == current.previous_epoch && owns_only_assigned());
-    is_valid.then_some(()).ok_or(Refusal::FencedMemberEpoch)
+    is_valid.then_some(()).ok_or(GroupError::FencedMemberEpoch)
 }

@@ -5,7 +5,7 @@
 //! for it fail, which their clients handle like a lost response.
 
 use crate::codec;
-use crate::event::{Millis, Name, Refusal, Reply, Token, Verdict, WriteError};
+use crate::event::{GroupError, GroupResult, Millis, Name, Reply, WriteError, WriteToken};
 use crate::outbox::Outbox;
 use crate::record::Record;
 use std::collections::VecDeque;
@@ -28,7 +28,7 @@ const RETRY_BACKOFF_MS: Millis = 500;
 /// Numbers the changes of a group, from 1.
 pub(super) type Sequence = u64;
 
-struct Waiter(Box<dyn FnOnce(Verdict) -> Reply + Send>);
+struct Waiter(Box<dyn FnOnce(GroupResult) -> Reply + Send>);
 
 impl std::fmt::Debug for Waiter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -44,7 +44,7 @@ pub(crate) struct Journal {
     queue: VecDeque<(Vec<Record>, usize)>,
     queued_bytes: usize,
     /// The in-flight write, and the number of changes at the front of the queue that it covers.
-    in_flight: Option<(Token, usize)>,
+    in_flight: Option<(WriteToken, usize)>,
     retry_at: Option<Millis>,
     waiters: Vec<(Sequence, Waiter)>,
 }
@@ -73,9 +73,9 @@ impl Journal {
         &self.group_id
     }
 
-    pub(super) fn check_capacity(&self) -> Verdict {
+    pub(super) fn check_capacity(&self) -> GroupResult {
         let has_capacity = self.queued_bytes < QUEUED_BYTES_MAX && self.waiters.len() < WAITERS_MAX;
-        has_capacity.then_some(()).ok_or(Refusal::NotAvailable)
+        has_capacity.then_some(()).ok_or(GroupError::NotAvailable)
     }
 
     pub(super) fn size_of(&self, records: &[Record]) -> usize {
@@ -102,12 +102,12 @@ impl Journal {
         &mut self,
         sequence: Sequence,
         out: &mut Outbox,
-        respond: impl FnOnce(Verdict) -> Reply + Send + 'static,
+        respond: impl FnOnce(GroupResult) -> Reply + Send + 'static,
     ) {
         if sequence <= self.committed {
             out.reply(respond(Ok(())));
         } else if self.waiters.len() >= WAITERS_MAX {
-            out.reply(respond(Err(Refusal::NotAvailable)));
+            out.reply(respond(Err(GroupError::NotAvailable)));
         } else {
             self.waiters.push((sequence, Waiter(Box::new(respond))));
         }
@@ -136,7 +136,7 @@ impl Journal {
     pub fn on_written(
         &mut self,
         now: Millis,
-        token: Token,
+        token: WriteToken,
         outcome: Result<(), WriteError>,
         out: &mut Outbox,
     ) {
@@ -158,10 +158,10 @@ impl Journal {
                 .map(|(_, bytes)| bytes)
                 .sum::<usize>();
         }
-        let verdict = outcome.map_err(|_| Refusal::NotAvailable);
+        let result = outcome.map_err(|_| GroupError::NotAvailable);
         let done = self.waiters.extract_if(.., |(sequence, _)| {
-            verdict.is_err() || *sequence <= self.committed
+            result.is_err() || *sequence <= self.committed
         });
-        done.for_each(|(_, waiter)| out.reply(waiter.0(verdict)));
+        done.for_each(|(_, waiter)| out.reply(waiter.0(result)));
     }
 }

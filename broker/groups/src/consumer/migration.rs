@@ -5,16 +5,19 @@ use super::job::truncate;
 use super::journal::CHANGE_BYTES_MAX;
 use super::messages::{ConsumerHeartbeat, MemberState, PROTOCOL_TYPE};
 use super::state::{ConsumerGroup, Context, check_size, member_records};
-use crate::event::{Protocol, Refusal};
+use crate::event::{GroupError, Protocol};
 use crate::record::{GroupRecord, MemberRecord, Record};
 use logd_proto::consumer_group_records::{CurrentAssignment, MemberMetadata, Partitions};
 use logd_proto::consumer_protocol::decode_assignment;
 use logd_proto::message;
 use std::sync::Arc;
 
-const MALFORMED: Refusal = Refusal::UpgradeRefused("a subscription or assignment is malformed");
-const TOO_LARGE: Refusal = Refusal::UpgradeRefused("its state exceeds one record batch of 1 MB");
-const USER_DATA: Refusal = Refusal::UpgradeRefused("its assignor puts user data into assignments");
+const MALFORMED: GroupError =
+    GroupError::UpgradeRefused("a subscription or assignment is malformed");
+const TOO_LARGE: GroupError =
+    GroupError::UpgradeRefused("its state exceeds one record batch of 1 MB");
+const USER_DATA: GroupError =
+    GroupError::UpgradeRefused("its assignor puts user data into assignments");
 
 impl ConsumerGroup {
     /// Converts a classic group, unless the request that causes this would be refused anyway.
@@ -23,7 +26,7 @@ impl ConsumerGroup {
         members: Vec<(MemberRecord, Vec<Protocol>)>,
         joining: &ConsumerHeartbeat,
         cx: &mut Context<'_>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, GroupError> {
         let mut parsed = Vec::new();
         for (member, protocols) in members {
             let (_, assignment) = decode_assignment(member.assignment).map_err(|_| MALFORMED)?;
@@ -89,7 +92,7 @@ impl ConsumerGroup {
             records.extend(member_records(&id, Some(&state)).map(Record::from));
             group.insert(&id, state, cx.now, cx.limits);
         }
-        group.check_room(&joining.member_id, joining.instance_id.as_ref(), cx.limits)?;
+        group.check_size_limit(&joining.member_id, joining.instance_id.as_ref(), cx.limits)?;
         check_size(
             &joining.member_id,
             &Arc::new(joining.apply_to(MemberMetadata::default())),

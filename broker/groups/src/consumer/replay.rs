@@ -6,7 +6,7 @@
 use super::messages::MemberState;
 use super::state::ConsumerGroup;
 use crate::event::{Millis, Name};
-use crate::limits::Limits;
+use crate::limits::GroupLimits;
 use logd_proto::consumer_group_records::{
     ConsumerRecord, CurrentAssignment, MemberMetadata, Partitions,
 };
@@ -49,7 +49,7 @@ impl Replay {
         mut self,
         now: Millis,
         timestamp: Millis,
-        limits: &Limits,
+        limits: &GroupLimits,
     ) -> Option<ConsumerGroup> {
         let (assignment_epoch, assignment_time) = self.target_epoch.unwrap_or((1, timestamp));
         let mut group = ConsumerGroup::new(

@@ -4,8 +4,8 @@ use super::job::{AssignmentJob, JobId};
 use super::journal::{Journal, Sequence};
 use super::messages::{ConsumerDescription, JOIN_EPOCH, MemberState};
 use crate::catalog::{Catalog, Requester};
-use crate::event::{Millis, Name, Refusal, Verdict};
-use crate::limits::Limits;
+use crate::event::{GroupError, GroupResult, Millis, Name};
+use crate::limits::GroupLimits;
 use crate::outbox::Outbox;
 use crate::record::Record;
 use logd_proto::assignor::Assignor;
@@ -23,7 +23,7 @@ const METADATA_BYTES_MAX: usize = 256 << 10;
 /// The inputs and outputs of one step.
 pub(crate) struct Context<'a> {
     pub now: Millis,
-    pub limits: &'a Limits,
+    pub limits: &'a GroupLimits,
     pub catalog: &'a Catalog,
     pub journal: &'a mut Journal,
     pub out: &'a mut Outbox,
@@ -105,20 +105,24 @@ pub(super) fn member_records(id: &Name, state: Option<&MemberState>) -> [Consume
     records
 }
 
-pub(super) fn check_size(id: &Name, metadata: &Arc<MemberMetadata>, journal: &Journal) -> Verdict {
+pub(super) fn check_size(
+    id: &Name,
+    metadata: &Arc<MemberMetadata>,
+    journal: &Journal,
+) -> GroupResult {
     let optional = [&metadata.instance_id, &metadata.rack_id]
         .into_iter()
         .flatten();
     if journal.group_id().len() + id.len() + optional.map(|id| id.len()).sum::<usize>()
         > IDS_BYTES_MAX
     {
-        return Err(Refusal::InvalidRequest(
+        return Err(GroupError::InvalidRequest(
             "the group, member, instance and rack ids exceed 8 KiB together",
         ));
     }
     let record = ConsumerRecord::Member(id.clone(), Some(metadata.clone()));
     if journal.size_of(&[record.into()]) > METADATA_BYTES_MAX {
-        return Err(Refusal::InvalidRequest(
+        return Err(GroupError::InvalidRequest(
             "the subscription exceeds 256 KiB; use a regular expression",
         ));
     }
@@ -202,20 +206,30 @@ impl ConsumerGroup {
         ]
     }
 
-    pub(super) fn member(&self, id: &Name, instance_id: Option<&Name>) -> Result<&Member, Refusal> {
+    pub(super) fn member(
+        &self,
+        id: &Name,
+        instance_id: Option<&Name>,
+    ) -> Result<&Member, GroupError> {
         match instance_id.map(|instance| self.instances.get(instance)) {
-            Some(None) => Err(Refusal::UnknownMember),
-            Some(Some(holder)) if holder != id => Err(Refusal::FencedInstance),
-            _ => self.members.get(id).ok_or(Refusal::UnknownMember),
+            Some(None) => Err(GroupError::UnknownMember),
+            Some(Some(holder)) if holder != id => Err(GroupError::FencedInstance),
+            _ => self.members.get(id).ok_or(GroupError::UnknownMember),
         }
     }
 
-    pub(super) fn member_mut(&mut self, id: &Name) -> Result<&mut Member, Refusal> {
-        self.members.get_mut(id).ok_or(Refusal::UnknownMember)
+    pub(super) fn member_mut(&mut self, id: &Name) -> Result<&mut Member, GroupError> {
+        self.members.get_mut(id).ok_or(GroupError::UnknownMember)
     }
 
     /// Adds a member in memory, and starts its timers.
-    pub(super) fn insert(&mut self, id: &Name, state: MemberState, now: Millis, limits: &Limits) {
+    pub(super) fn insert(
+        &mut self,
+        id: &Name,
+        state: MemberState,
+        now: Millis,
+        limits: &GroupLimits,
+    ) {
         self.held.extend(held_by(&state.current));
         self.instances.extend(
             state
@@ -247,7 +261,7 @@ impl ConsumerGroup {
     }
 
     /// Also schedules the member's rebalance deadline, so call it after changing that.
-    pub(super) fn renew_session(&mut self, id: &Name, now: Millis, limits: &Limits) {
+    pub(super) fn renew_session(&mut self, id: &Name, now: Millis, limits: &GroupLimits) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
@@ -262,17 +276,17 @@ impl ConsumerGroup {
         self.next_timeout = self.next_timeout.min(member.deadline());
     }
 
-    pub(super) fn check_room(
+    pub(super) fn check_size_limit(
         &self,
         id: &Name,
         instance_id: Option<&Name>,
-        limits: &Limits,
-    ) -> Verdict {
+        limits: &GroupLimits,
+    ) -> GroupResult {
         let is_known = self.members.contains_key(id)
             || instance_id.is_some_and(|instance| self.instances.contains_key(instance));
         (is_known || self.members.len() < limits.members_max)
             .then_some(())
-            .ok_or(Refusal::GroupFull)
+            .ok_or(GroupError::GroupFull)
     }
 
     /// Adds or updates a member. A new static member inherits the partitions of its predecessor.
@@ -281,16 +295,16 @@ impl ConsumerGroup {
         id: &Name,
         metadata: MemberMetadata,
         cx: &mut Context<'_>,
-    ) -> Verdict {
+    ) -> GroupResult {
         match self.members.get(id).map(|member| &*member.state.metadata) {
             Some(known) if *known == metadata => return Ok(()),
             Some(known) if known.instance_id != metadata.instance_id => {
-                return Err(Refusal::FencedInstance);
+                return Err(GroupError::FencedInstance);
             }
             _ => {}
         }
         let metadata = Arc::new(metadata);
-        self.check_room(id, metadata.instance_id.as_ref(), cx.limits)?;
+        self.check_size_limit(id, metadata.instance_id.as_ref(), cx.limits)?;
         check_size(id, &metadata, cx.journal)?;
 
         let mut records = Vec::new();
@@ -379,7 +393,7 @@ impl ConsumerGroup {
         );
     }
 
-    pub fn next_deadline(&self, limits: &Limits) -> Option<Millis> {
+    pub fn next_deadline(&self, limits: &GroupLimits) -> Option<Millis> {
         let assignment = self.next_job_time(limits).unwrap_or(Millis::MAX);
         (!self.members.is_empty()).then_some(self.next_timeout.min(assignment))
     }

@@ -3,13 +3,13 @@
 use super::job::{AssignmentJob, AssignmentResult, JobId, JobMember};
 use super::state::{ConsumerGroup, Context};
 use crate::event::Millis;
-use crate::limits::Limits;
+use crate::limits::GroupLimits;
 use logd_base::text::plural;
 use logd_proto::consumer_group_records::ConsumerRecord;
 
 impl ConsumerGroup {
     /// When the next computation may start, if one is needed.
-    pub(super) fn next_job_time(&self, limits: &Limits) -> Option<Millis> {
+    pub(super) fn next_job_time(&self, limits: &GroupLimits) -> Option<Millis> {
         let is_outdated = self.epoch > self.assignment_epoch || self.catalog_version.is_none();
         let earliest = self.last_job_time.map_or(0, |last| {
             last.saturating_add(limits.consumer.assignment_interval_ms)

@@ -37,9 +37,9 @@ fn of_instance(request: ConsumerHeartbeat) -> ConsumerHeartbeat {
     }
 }
 
-impl World {
-    pub fn with_partitions(count: i32) -> World {
-        let mut world = World::new();
+impl GroupHarness {
+    pub fn with_partitions(count: i32) -> GroupHarness {
+        let mut world = GroupHarness::new();
         world.group.limits.consumer.assignment_interval_ms = 0;
         world.set_topics(&[("t", TOPIC, count)]);
         world
@@ -60,13 +60,13 @@ impl World {
     pub fn send(
         &mut self,
         request: ConsumerHeartbeat,
-    ) -> Answer<Result<HeartbeatResponse, Refusal>> {
-        self.ask(|ticket| Event::ConsumerHeartbeat(ticket, Box::new(request)))
+    ) -> ReplyReceiver<Result<HeartbeatResponse, GroupError>> {
+        self.submit(|ticket| Event::ConsumerHeartbeat(ticket, Box::new(request)))
     }
 
     /// The member's epoch and partition indexes.
-    pub fn beat(&mut self, request: ConsumerHeartbeat) -> Result<(i32, Vec<i32>), Refusal> {
-        let response = now(self.send(request))?;
+    pub fn beat(&mut self, request: ConsumerHeartbeat) -> Result<(i32, Vec<i32>), GroupError> {
+        let response = received(self.send(request))?;
         Ok((
             response.member_epoch,
             response.assignment.iter().flatten().map(|p| p.1).collect(),
@@ -80,8 +80,8 @@ impl World {
     }
 
     /// `a` at epoch 2 has been told to give up partitions 2 and 3, for which `b` waits at epoch 3.
-    fn revoking() -> World {
-        let mut world = World::with_partitions(4);
+    fn revoking() -> GroupHarness {
+        let mut world = GroupHarness::with_partitions(4);
         assert_eq!(world.beat(request("a", 0, [])), Ok((2, vec![0, 1, 2, 3])));
         assert_eq!(world.beat(request("b", 0, [])), Ok((3, vec![])));
         assert_eq!(world.beat(request("a", 2, 0..4)), Ok((2, vec![0, 1])));
@@ -91,7 +91,7 @@ impl World {
 
 #[test]
 fn a_partition_moves_only_after_its_owner_has_released_it() {
-    let mut world = World::revoking();
+    let mut world = GroupHarness::revoking();
     world.crash();
     for owned in [None, Some(partitions(0..3))] {
         world
@@ -110,7 +110,7 @@ fn a_partition_moves_only_after_its_owner_has_released_it() {
 
 #[test]
 fn only_waiting_members_poll_faster_and_idle_heartbeats_write_nothing() {
-    let mut world = World::revoking();
+    let mut world = GroupHarness::revoking();
     world.beat(request("a", 2, 0..2)).unwrap();
     let records = world.log.len();
     let minimal = ConsumerHeartbeat {
@@ -118,7 +118,7 @@ fn only_waiting_members_poll_faster_and_idle_heartbeats_write_nothing() {
         member_epoch: 3,
         ..Default::default()
     };
-    let response = now(world.send(minimal)).unwrap();
+    let response = received(world.send(minimal)).unwrap();
     assert_eq!(
         (
             response.heartbeat_interval_ms,
@@ -127,31 +127,31 @@ fn only_waiting_members_poll_faster_and_idle_heartbeats_write_nothing() {
         ),
         (5_000, None, records)
     );
-    let waiting = now(World::revoking().send(request("b", 3, []))).unwrap();
+    let waiting = received(GroupHarness::revoking().send(request("b", 3, []))).unwrap();
     assert_eq!(waiting.heartbeat_interval_ms, 250);
 }
 
 #[test]
 fn members_are_removed_at_their_rebalance_and_session_timeouts_also_after_a_failover() {
-    let mut world = World::revoking();
+    let mut world = GroupHarness::revoking();
     world.crash();
-    world.pass(19_999);
+    world.advance_time(19_999);
     world.beat(request("a", 2, 0..4)).unwrap();
-    world.pass(1);
+    world.advance_time(1);
     assert_eq!(
         world.beat(request("a", 2, 0..4)),
-        Err(Refusal::UnknownMember)
+        Err(GroupError::UnknownMember)
     );
     assert_eq!(world.beat(request("b", 3, [])), Ok((4, vec![0, 1, 2, 3])));
-    world.pass(44_999);
+    world.advance_time(44_999);
     assert!(!world.group.membership.is_empty());
-    world.pass(1);
+    world.advance_time(1);
     assert!(world.group.membership.is_empty());
 }
 
 #[test]
 fn a_heartbeat_of_the_previous_epoch_is_answered_again_and_releases_nothing() {
-    let mut world = World::revoking();
+    let mut world = GroupHarness::revoking();
     world.beat(request("a", -1, [])).unwrap();
     assert_eq!(world.beat(request("b", 3, [])), Ok((4, vec![0, 1, 2, 3])));
     world.beat(request("c", 0, [])).unwrap();
@@ -164,50 +164,50 @@ fn a_heartbeat_of_the_previous_epoch_is_answered_again_and_releases_nothing() {
         request("b", 5, []),
         request("b", 3, [9]),
     ] {
-        assert_eq!(world.beat(fenced), Err(Refusal::FencedMemberEpoch));
+        assert_eq!(world.beat(fenced), Err(GroupError::FencedMemberEpoch));
     }
     assert_eq!(
         world.beat(request("a", 2, 0..2)),
-        Err(Refusal::UnknownMember)
+        Err(GroupError::UnknownMember)
     );
 }
 
 #[test]
 fn a_response_waits_for_its_write_and_a_refused_write_is_retried() {
-    let mut world = World::with_partitions(1);
-    world.prompt = false;
+    let mut world = GroupHarness::with_partitions(1);
+    world.writes_immediately = false;
     let mut first = world.send(request("a", 0, []));
-    assert!(waits(&mut first));
+    assert!(is_pending(&mut first));
     world.fail_write(WriteError::Unavailable);
-    assert_eq!(now(first), Err(Refusal::NotAvailable));
+    assert_eq!(received(first), Err(GroupError::NotAvailable));
     let mut second = world.send(request("a", 0, []));
-    world.pass(500);
-    assert!(waits(&mut second));
+    world.advance_time(500);
+    assert!(is_pending(&mut second));
     world.write_all();
-    assert_eq!(now(second).unwrap().assignment, Some(partitions([0])));
+    assert_eq!(received(second).unwrap().assignment, Some(partitions([0])));
     world.crash();
     assert_eq!(world.beat(request("a", 2, [0])), Ok((2, vec![0])));
 }
 
 #[test]
 fn a_static_member_restarts_without_a_rebalance() {
-    let mut world = World::with_partitions(2);
+    let mut world = GroupHarness::with_partitions(2);
     let mut beat = |id, epoch| {
         world.crash();
         world.beat(of_instance(request(id, epoch, [])))
     };
     assert_eq!(beat("old", 0), Ok((2, vec![0, 1])));
     assert_eq!(beat("old", 0), Ok((2, vec![0, 1])));
-    assert_eq!(beat("new", 0), Err(Refusal::UnreleasedInstance));
+    assert_eq!(beat("new", 0), Err(GroupError::UnreleasedInstance));
     assert_eq!(beat("old", -2), Ok((-2, vec![])));
-    assert_eq!(beat("old", 2), Err(Refusal::FencedMemberEpoch));
+    assert_eq!(beat("old", 2), Err(GroupError::FencedMemberEpoch));
     assert_eq!(beat("new", 0), Ok((2, vec![0, 1])));
-    assert_eq!(beat("old", 2), Err(Refusal::FencedInstance));
+    assert_eq!(beat("old", 2), Err(GroupError::FencedInstance));
 }
 
 #[test]
 fn an_older_epoch_commits_only_partitions_held_since_then() {
-    let mut world = World::revoking();
+    let mut world = GroupHarness::revoking();
     world.beat(request("a", 2, 0..2)).unwrap();
     world.beat(request("b", -1, [])).unwrap();
     assert_eq!(world.beat(request("a", 3, 0..2)), Ok((4, vec![0, 1, 2, 3])));
@@ -221,26 +221,36 @@ fn an_older_epoch_commits_only_partitions_held_since_then() {
     ] {
         let mut commit = commit("a", epoch, "t", 1);
         commit.offsets[0].partition = partition;
-        let plain = now(world.ask(|ticket| Event::Commit(ticket, commit.clone())));
+        let plain = received(world.submit(|ticket| Event::Commit(ticket, commit.clone())));
         assert_eq!(
             plain.err(),
-            (!accepted).then_some(Refusal::StaleMemberEpoch)
+            (!accepted).then_some(GroupError::StaleMemberEpoch)
         );
-        let staged = now(world.ask(|ticket| Event::Stage(ticket, commit, (7, 0))));
+        let staged =
+            received(world.submit(|ticket| Event::TransactionalCommit(ticket, commit, (7, 0))));
         assert_eq!(
             staged.err(),
-            (!accepted).then_some(Refusal::StaleMemberEpoch)
+            (!accepted).then_some(GroupError::StaleMemberEpoch)
         );
     }
-    assert_eq!(now(world.commit("b", 3, 1)), Err(Refusal::UnknownMember));
-    assert_eq!(now(world.commit("", -1, 1)), Err(Refusal::UnknownMember));
-    let fetch = |ticket| Event::FetchOffsets(ticket, Wanted::All, Some(("a".into(), 3)));
-    assert_eq!(now(world.ask(fetch)), Err(Refusal::StaleMemberEpoch));
+    assert_eq!(
+        received(world.commit("b", 3, 1)),
+        Err(GroupError::UnknownMember)
+    );
+    assert_eq!(
+        received(world.commit("", -1, 1)),
+        Err(GroupError::UnknownMember)
+    );
+    let fetch = |ticket| Event::FetchOffsets(ticket, OffsetSelection::All, Some(("a".into(), 3)));
+    assert_eq!(
+        received(world.submit(fetch)),
+        Err(GroupError::StaleMemberEpoch)
+    );
 }
 
 #[test]
 fn added_partitions_and_deleted_topics_change_the_assignment() {
-    let mut world = World::with_partitions(1);
+    let mut world = GroupHarness::with_partitions(1);
     world.beat(request("a", 0, [])).unwrap();
     world.set_topics(&[("t", TOPIC, 1), ("other", Uuid::ZERO, 1)]);
     assert_eq!(world.beat(request("a", 2, [0])), Ok((2, vec![0])));
@@ -250,7 +260,9 @@ fn added_partitions_and_deleted_topics_change_the_assignment() {
     world.set_topics(&[("t", recreated, 1)]);
     assert_eq!(world.beat(request("a", 3, 0..2)), Ok((3, vec![])));
     assert_eq!(
-        now(world.send(request("a", 3, []))).unwrap().assignment,
+        received(world.send(request("a", 3, [])))
+            .unwrap()
+            .assignment,
         Some([(recreated, 0)].into())
     );
 }
@@ -266,17 +278,17 @@ fn a_regex_is_resolved_in_the_background_and_survives_a_failover() {
         }),
         ..request("a", epoch, 0..owned)
     };
-    let mut world = World::with_partitions(2);
+    let mut world = GroupHarness::with_partitions(2);
     assert_eq!(world.beat(by_regex(0, 0)), Ok((1, vec![])));
     assert_eq!(world.group.membership.state_name(), "Assigning");
     world.run_job();
     assert_eq!(world.beat(by_regex(1, 0)), Ok((2, vec![0, 1])));
     world.crash();
-    world.pass(1);
+    world.advance_time(1);
     world.run_job();
     assert_eq!(world.beat(by_regex(2, 2)), Ok((2, vec![0, 1])));
-    let deleted = world.ask(|ticket| Event::DeleteOffsets(ticket, vec![("t".into(), 0)]));
-    assert_eq!(now(deleted), Ok(vec![Err(Refusal::Subscribed)]));
+    let deleted = world.submit(|ticket| Event::DeleteOffsets(ticket, vec![("t".into(), 0)]));
+    assert_eq!(received(deleted), Ok(vec![Err(GroupError::Subscribed)]));
 }
 
 const OTHER: Uuid = Uuid::from_bytes([9; 16]);
@@ -296,8 +308,8 @@ fn with_pattern(pattern: &str, request: ConsumerHeartbeat) -> ConsumerHeartbeat 
 }
 
 /// Member `a` has both partitions of `t` by a pattern, at epoch 2. Topic `u` has three.
-fn subscribed_by_pattern() -> World {
-    let mut world = World::with_partitions(2);
+fn subscribed_by_pattern() -> GroupHarness {
+    let mut world = GroupHarness::with_partitions(2);
     world.set_topics(&[("t", TOPIC, 2), ("u", OTHER, 3)]);
     world.beat(with_pattern("t", request("a", 0, []))).unwrap();
     world.run_job();
@@ -311,7 +323,7 @@ fn a_static_successor_inherits_only_what_its_own_pattern_matches() {
     for (pattern, inherited, finally) in [("u", 0, 3), ("t|u", 2, 5)] {
         let mut world = subscribed_by_pattern();
         world.beat(of_instance(request("a", -2, []))).unwrap();
-        let assigned = |world: &mut World, epoch| {
+        let assigned = |world: &mut GroupHarness, epoch| {
             let heartbeat = with_pattern(pattern, request("b", epoch, 0..inherited.min(epoch)));
             world.beat(heartbeat).unwrap().1.len()
         };
@@ -349,7 +361,7 @@ fn a_job_that_started_before_a_change_of_pattern_assigns_no_old_topic() {
 
 #[test]
 fn a_failover_gives_a_pattern_no_topic_that_its_member_did_not_have() {
-    let mut world = World::with_partitions(4);
+    let mut world = GroupHarness::with_partitions(4);
     world.beat(request("named", 0, [])).unwrap();
     // As for a member that may describe no topic, nothing is known to be allowed.
     let by_regex = ConsumerHeartbeat {
@@ -359,7 +371,7 @@ fn a_failover_gives_a_pattern_no_topic_that_its_member_did_not_have() {
     };
     world.beat(by_regex).unwrap();
     world.crash();
-    world.pass(1);
+    world.advance_time(1);
     world.run_job();
     let group = world.group.membership.describe_consumer().unwrap();
     let targets: Vec<_> = group
@@ -372,7 +384,7 @@ fn a_failover_gives_a_pattern_no_topic_that_its_member_did_not_have() {
 
 #[test]
 fn an_offset_of_a_deleted_topic_is_not_stored_for_its_successor() {
-    let mut world = World::with_partitions(1);
+    let mut world = GroupHarness::with_partitions(1);
     world.beat(request("a", 0, [])).unwrap();
     let recreated = Uuid::from_bytes([9; 16]);
     world.set_topics(&[("t", recreated, 1)]);
@@ -382,24 +394,24 @@ fn an_offset_of_a_deleted_topic_is_not_stored_for_its_successor() {
         commit
     };
     assert_eq!(
-        now(world.ask(|ticket| Event::Commit(ticket, by_name(2)))),
-        Ok(vec![Err(Refusal::TopicDeleted)])
+        received(world.submit(|ticket| Event::Commit(ticket, by_name(2)))),
+        Ok(vec![Err(GroupError::TopicDeleted)])
     );
     assert_eq!(
-        now(world.ask(|ticket| Event::Stage(ticket, by_name(2), (7, 0)))),
-        Ok(vec![Err(Refusal::TopicDeleted)])
+        received(world.submit(|ticket| Event::TransactionalCommit(ticket, by_name(2), (7, 0)))),
+        Ok(vec![Err(GroupError::TopicDeleted)])
     );
     assert_eq!(world.committed("t"), None);
     assert_eq!(world.beat(request("a", 2, [])), Ok((3, vec![0])));
     assert_eq!(
-        now(world.ask(|ticket| Event::Commit(ticket, by_name(3)))),
+        received(world.submit(|ticket| Event::Commit(ticket, by_name(3)))),
         Ok(vec![Ok(())])
     );
 }
 
 #[test]
 fn an_offset_with_the_successors_leader_epoch_is_stored_before_the_member_is_assigned_it() {
-    let mut world = World::with_partitions(3);
+    let mut world = GroupHarness::with_partitions(3);
     world.beat(request("a", 0, [])).unwrap();
     let recreated = Uuid::from_bytes([9; 16]);
     world.set_topics(&[("t", recreated, 3)]);
@@ -414,9 +426,9 @@ fn an_offset_with_the_successors_leader_epoch_is_stored_before_the_member_is_ass
             ..offset.clone()
         });
     }
-    let refused = Err(Refusal::TopicDeleted);
+    let refused = Err(GroupError::TopicDeleted);
     assert_eq!(
-        now(world.ask(|ticket| Event::Commit(ticket, commit))),
+        received(world.submit(|ticket| Event::Commit(ticket, commit))),
         Ok(vec![Ok(()), refused, refused])
     );
     assert_eq!(world.committed("t"), Some(4));
@@ -424,18 +436,21 @@ fn an_offset_with_the_successors_leader_epoch_is_stored_before_the_member_is_ass
 
 #[test]
 fn a_thousand_joins_share_two_assignments_and_a_few_writes() {
-    let mut world = World::with_partitions(10_000);
+    let mut world = GroupHarness::with_partitions(10_000);
     world.group.limits.consumer.assignment_interval_ms = 1_000;
-    world.prompt = false;
+    world.writes_immediately = false;
     for member in 0..1_000 {
         world.send(request(&member.to_string(), 0, []));
         world.run_job();
     }
     assert_eq!(
-        (world.group.membership.generation(), world.open.len()),
+        (
+            world.group.membership.generation(),
+            world.pending_writes.len()
+        ),
         (2, 1)
     );
-    world.pass(1_000);
+    world.advance_time(1_000);
     world.run_job();
     world.write_all();
     let group = world.reloaded().membership.describe_consumer().unwrap();
@@ -450,7 +465,7 @@ fn a_thousand_joins_share_two_assignments_and_a_few_writes() {
 
 #[test]
 fn oversized_members_and_full_groups_are_refused_without_a_write() {
-    let mut world = World::revoking();
+    let mut world = GroupHarness::revoking();
     let records = world.log.len();
     let topics = Some(Arc::new(
         (0..2_000).map(|n| format!("{n:0200}").into()).collect(),
@@ -464,26 +479,29 @@ fn oversized_members_and_full_groups_are_refused_without_a_write() {
     ] {
         assert!(matches!(
             world.beat(oversized),
-            Err(Refusal::InvalidRequest(_))
+            Err(GroupError::InvalidRequest(_))
         ));
     }
     world.group.limits.members_max = 2;
-    assert_eq!(world.beat(request("c", 0, [])), Err(Refusal::GroupFull));
+    assert_eq!(world.beat(request("c", 0, [])), Err(GroupError::GroupFull));
     assert_eq!(world.log.len(), records);
 }
 
 #[test]
 fn retention_counts_from_the_last_members_departure() {
-    let mut world = World::with_partitions(1);
+    let mut world = GroupHarness::with_partitions(1);
     let retention = world.group.limits.offsets_retention_ms;
     world.beat(request("a", 0, [])).unwrap();
-    now(world.commit("a", 2, 7)).unwrap();
-    assert_eq!(now(world.ask(Event::Delete)), Err(Refusal::NonEmpty));
+    received(world.commit("a", 2, 7)).unwrap();
+    assert_eq!(
+        received(world.submit(Event::Delete)),
+        Err(GroupError::NonEmpty)
+    );
     world.now += retention;
     world.step(Event::Expire);
     world.beat(request("a", -1, [])).unwrap();
     for (elapsed, offset) in [(retention - 1, Some(7)), (1, None)] {
-        world.pass(elapsed);
+        world.advance_time(elapsed);
         world.crash();
         world.step(Event::Expire);
         assert_eq!(world.committed("t"), offset);

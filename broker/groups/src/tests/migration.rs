@@ -7,7 +7,7 @@ use logd_proto::consumer_protocol::{decode_assignment, encode_assignment, encode
 use logd_proto::message;
 use logd_proto::messages::{self, ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 
-pub fn cooperative(id: &str, partitions: Vec<i32>) -> Join {
+pub fn cooperative(id: &str, partitions: Vec<i32>) -> ClassicJoinRequest {
     let owned = message!(messages::consumer_protocol_subscription::TopicPartition {
         topic: "t".into(),
         partitions
@@ -20,7 +20,7 @@ pub fn cooperative(id: &str, partitions: Vec<i32>) -> Join {
         name: "cooperative-sticky".into(),
         metadata: encode_subscription(&subscription, 1).unwrap(),
     };
-    Join {
+    ClassicJoinRequest {
         member_id: id.into(),
         protocols: vec![protocol],
         ..old_client("c")
@@ -42,7 +42,7 @@ pub fn assignment(partitions: Vec<i32>, user_data: Option<Bytes>) -> Bytes {
     .unwrap()
 }
 
-pub fn assigned(synced: Synced) -> Vec<i32> {
+pub fn assigned(synced: ClassicSyncResponse) -> Vec<i32> {
     let topics = decode_assignment(synced.assignment)
         .unwrap()
         .1
@@ -54,12 +54,12 @@ pub fn assigned(synced: Synced) -> Vec<i32> {
 }
 
 /// `c-1` owns both partitions at generation 1.
-fn classic_group(user_data: Option<Bytes>) -> World {
+fn classic_group(user_data: Option<Bytes>) -> GroupHarness {
     classic_group_with("cooperative-sticky", user_data)
 }
 
-fn classic_group_with(assignor: &str, user_data: Option<Bytes>) -> World {
-    let mut world = World::with_partitions(2);
+fn classic_group_with(assignor: &str, user_data: Option<Bytes>) -> GroupHarness {
+    let mut world = GroupHarness::with_partitions(2);
     let mut join = cooperative("", vec![]);
     join.protocols[0].name = assignor.into();
     joined(&mut world.join(join));
@@ -68,16 +68,16 @@ fn classic_group_with(assignor: &str, user_data: Option<Bytes>) -> World {
         1,
         vec![("c-1".into(), assignment(vec![0, 1], user_data))],
     );
-    now(world.ask(|ticket| Event::Sync(ticket, sync))).unwrap();
-    now(world.commit("c-1", 1, 7)).unwrap();
+    received(world.submit(|ticket| Event::Sync(ticket, sync))).unwrap();
+    received(world.commit("c-1", 1, 7)).unwrap();
     world
 }
 
-fn rejoin(world: &mut World, owned: Vec<i32>) -> (i32, Vec<i32>) {
+fn rejoin(world: &mut GroupHarness, owned: Vec<i32>) -> (i32, Vec<i32>) {
     let generation = joined(&mut world.join(cooperative("c-1", owned))).generation;
     (
         generation,
-        assigned(now(world.sync("c-1", generation, &[])).unwrap()),
+        assigned(received(world.sync("c-1", generation, &[])).unwrap()),
     )
 }
 
@@ -86,7 +86,10 @@ fn a_group_upgrades_and_downgrades_without_fencing_its_classic_member() {
     let mut world = classic_group(None);
     assert_eq!(world.beat(request("n", 0, [])), Ok((2, vec![])));
     world.crash();
-    assert_eq!(world.heartbeat("c-1", 1), Err(Refusal::RebalanceInProgress));
+    assert_eq!(
+        world.heartbeat("c-1", 1),
+        Err(GroupError::RebalanceInProgress)
+    );
     assert_eq!(rejoin(&mut world, vec![0, 1]), (1, vec![0]));
     assert_eq!(world.beat(request("n", 2, [])), Ok((2, vec![])));
     assert_eq!(rejoin(&mut world, vec![0]), (2, vec![0]));
@@ -97,9 +100,12 @@ fn a_group_upgrades_and_downgrades_without_fencing_its_classic_member() {
     world.crash();
     assert_eq!(
         world.beat(request("n", 2, [1])),
-        Err(Refusal::UnknownMember)
+        Err(GroupError::UnknownMember)
     );
-    assert_eq!(world.heartbeat("c-1", 2), Err(Refusal::RebalanceInProgress));
+    assert_eq!(
+        world.heartbeat("c-1", 2),
+        Err(GroupError::RebalanceInProgress)
+    );
     assert_eq!(
         &*joined(&mut world.join(cooperative("c-1", vec![0]))).leader,
         "c-1"
@@ -128,10 +134,10 @@ fn a_refused_upgrade_leaves_the_group_alone_until_it_is_empty() {
     for mut world in [disabled, classic_group_with("stream", Some("state".into()))] {
         assert!(matches!(
             world.beat(request("n", 0, [])),
-            Err(Refusal::UpgradeRefused(_))
+            Err(GroupError::UpgradeRefused(_))
         ));
         assert_eq!(world.heartbeat("c-1", 1), Ok(()));
-        now(world.leave("c-1")).unwrap();
+        received(world.leave("c-1")).unwrap();
         assert_eq!(world.beat(request("n", 0, [])).unwrap().1, [0, 1]);
         world.beat(request("n", -1, [])).unwrap();
         joined(&mut world.join(cooperative("", vec![])));
@@ -148,8 +154,8 @@ fn a_disabled_migration_keeps_new_classic_members_out_of_a_consumer_group() {
     assert_eq!(world.beat(request("n", 0, [])), Ok((2, vec![])));
     world.group.limits.consumer.migration_policy = MigrationPolicy::Disabled;
     assert!(matches!(
-        now(world.join(cooperative("", vec![]))),
-        JoinReply::Refused(Refusal::InconsistentProtocol)
+        received(world.join(cooperative("", vec![]))),
+        JoinReply::Refused(GroupError::InconsistentProtocol)
     ));
     assert_eq!(rejoin(&mut world, vec![0, 1]), (1, vec![0]));
 }

@@ -1,13 +1,13 @@
 //! Tests of one group's state machine, with a list in place of the log.
 
 mod consumer;
+mod durability;
 mod joining;
-mod lasting;
 mod migration;
 mod offsets;
 mod ownership;
-mod staged;
-mod statics;
+mod static_members;
+mod transactional;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -25,7 +25,7 @@ pub(super) struct PersistedGroup {
 }
 
 impl Group {
-    pub(super) fn remembered(&self) -> PersistedGroup {
+    pub(super) fn persisted(&self) -> PersistedGroup {
         let group = match &self.membership {
             Membership::Classic(group) if group.metadata.generation() > 0 => {
                 Some(group.metadata.generation_record())
@@ -34,7 +34,7 @@ impl Group {
         };
         PersistedGroup {
             group,
-            offsets: self.offsets.store.fetch(Wanted::All).offsets,
+            offsets: self.offsets.store.fetch(OffsetSelection::All).offsets,
         }
     }
 }
@@ -48,41 +48,41 @@ pub(super) enum Entry {
 }
 
 /// A group, its clock and its log.
-pub(super) struct World {
+pub(super) struct GroupHarness {
     pub(super) group: Group,
     pub(super) now: Millis,
     pub(super) log: Vec<Entry>,
     /// Writes that have not completed. Always empty while `writes_immediately` is set.
-    pub(super) open: Vec<(Token, Vec<Record>, Option<Producer>)>,
-    pub(super) prompt: bool,
+    pub(super) pending_writes: Vec<(WriteToken, Vec<Record>, Option<Producer>)>,
+    pub(super) writes_immediately: bool,
     pub(super) catalog: Catalog,
     ids: u32,
 }
 
-pub(super) type Answer<T> = oneshot::Receiver<T>;
+pub(super) type ReplyReceiver<T> = oneshot::Receiver<T>;
 
-impl World {
-    pub(super) fn new() -> World {
-        World::with(Limits {
+impl GroupHarness {
+    pub(super) fn new() -> GroupHarness {
+        GroupHarness::with(GroupLimits {
             initial_rebalance_delay_ms: 0,
-            ..Limits::default()
+            ..GroupLimits::default()
         })
     }
 
     /// A group whose only member, `a-1`, has joined generation 1 and has not synced.
-    pub(super) fn with_one_member() -> World {
-        let mut world = World::new();
+    pub(super) fn with_one_member() -> GroupHarness {
+        let mut world = GroupHarness::new();
         joined(&mut world.join(old_client("a")));
         world
     }
 
-    pub(super) fn with(limits: Limits) -> World {
-        World {
+    pub(super) fn with(limits: GroupLimits) -> GroupHarness {
+        GroupHarness {
             group: Group::new("g".into(), limits),
             now: 1_000_000,
             log: Vec::new(),
-            open: Vec::new(),
-            prompt: true,
+            pending_writes: Vec::new(),
+            writes_immediately: true,
             catalog: Arc::new(StaticCatalog::default()),
             ids: 0,
         }
@@ -95,38 +95,38 @@ impl World {
                 Effect::Persist {
                     token,
                     records,
-                    staged_by,
-                } => self.open.push((token, records, staged_by)),
+                    producer: staged_by,
+                } => self.pending_writes.push((token, records, staged_by)),
                 Effect::Log(_) => {}
             }
         }
-        if self.prompt {
+        if self.writes_immediately {
             self.write_all();
         }
     }
 
     pub(super) fn write_all(&mut self) {
-        while !self.open.is_empty() {
+        while !self.pending_writes.is_empty() {
             let token = self.write_next();
             self.step(Event::Persisted(token));
         }
     }
 
     /// Appends the next write to the log without notifying the group.
-    pub(super) fn write_next(&mut self) -> Token {
-        let (token, records, staged_by) = self.open.remove(0);
+    pub(super) fn write_next(&mut self) -> WriteToken {
+        let (token, records, staged_by) = self.pending_writes.remove(0);
         let entries = records.into_iter().map(|r| Entry::Record(r, staged_by));
         self.log.extend(entries);
         token
     }
 
     pub(super) fn fail_write(&mut self, why: WriteError) {
-        let (token, ..) = self.open.remove(0);
+        let (token, ..) = self.pending_writes.remove(0);
         self.step(Event::PersistFailed(token, why));
     }
 
     /// Lets time pass, firing each deadline when it is due.
-    pub(super) fn pass(&mut self, span: Millis) {
+    pub(super) fn advance_time(&mut self, span: Millis) {
         let end = self.now + span;
         while let Some(due) = self.group.next_deadline().filter(|due| *due <= end) {
             self.now = self.now.max(due);
@@ -144,7 +144,11 @@ impl World {
                     group.replay(self.now, record, staged_by);
                 }
                 Entry::End(producer, commits) => {
-                    group.step(self.now, &self.catalog, Event::Ended(producer, commits));
+                    group.step(
+                        self.now,
+                        &self.catalog,
+                        Event::TransactionEnded(producer, commits),
+                    );
                 }
             }
         }
@@ -155,30 +159,30 @@ impl World {
     /// The broker dies and another one reads the log.
     pub(super) fn crash(&mut self) {
         self.group = self.reloaded();
-        self.open.clear();
+        self.pending_writes.clear();
     }
 
-    pub(super) fn ask<T: Send + 'static>(
+    pub(super) fn submit<T: Send + 'static>(
         &mut self,
         event: impl FnOnce(Ticket<T>) -> Event,
-    ) -> Answer<T> {
-        let (ticket, answer) = Ticket::new();
+    ) -> ReplyReceiver<T> {
+        let (ticket, receiver) = Ticket::new();
         self.step(event(ticket));
-        answer
+        receiver
     }
 
-    pub(super) fn join(&mut self, mut join: Join) -> Answer<JoinReply> {
+    pub(super) fn join(&mut self, mut join: ClassicJoinRequest) -> ReplyReceiver<JoinReply> {
         self.ids += 1;
         if join.fresh_member_id.is_empty() {
             join.fresh_member_id = format!("{}-{}", join.client_id, self.ids).into();
         }
-        self.ask(|ticket| Event::Join(ticket, join))
+        self.submit(|ticket| Event::Join(ticket, join))
     }
 
     /// An [`old_client`] joins again under the id that it has, such as `a-1`.
-    pub(super) fn rejoin(&mut self, id: &str) -> Answer<JoinReply> {
+    pub(super) fn rejoin(&mut self, id: &str) -> ReplyReceiver<JoinReply> {
         let name = id.split('-').next().unwrap_or(id);
-        self.join(Join {
+        self.join(ClassicJoinRequest {
             member_id: id.into(),
             ..old_client(name)
         })
@@ -188,41 +192,46 @@ impl World {
         &mut self,
         id: &str,
         generation: i32,
-        shares: &[(&str, &str)],
-    ) -> Answer<SyncReply> {
-        let assignments = shares
+        by_member: &[(&str, &str)],
+    ) -> ReplyReceiver<SyncReply> {
+        let assignments = by_member
             .iter()
             .map(|(id, share)| (Name::from(*id), Bytes::copy_from_slice(share.as_bytes())))
             .collect();
         let sync = sync_request(id, generation, assignments);
-        self.ask(|ticket| Event::Sync(ticket, sync))
+        self.submit(|ticket| Event::Sync(ticket, sync))
     }
 
-    pub(super) fn heartbeat(&mut self, id: &str, generation: i32) -> Result<(), Refusal> {
-        let heartbeat = Heartbeat {
+    pub(super) fn heartbeat(&mut self, id: &str, generation: i32) -> Result<(), GroupError> {
+        let heartbeat = ClassicHeartbeat {
             member_id: id.into(),
             generation,
             instance_id: None,
         };
-        now(self.ask(|ticket| Event::Heartbeat(ticket, heartbeat)))
+        received(self.submit(|ticket| Event::Heartbeat(ticket, heartbeat)))
     }
 
-    pub(super) fn leave(&mut self, id: &str) -> Answer<LeaveReply> {
-        let leaving = Leaving {
+    pub(super) fn leave(&mut self, id: &str) -> ReplyReceiver<LeaveReply> {
+        let leaving = LeavingMember {
             member_id: id.into(),
             instance_id: None,
             reason: None,
         };
-        self.ask(|ticket| Event::Leave(ticket, vec![leaving]))
+        self.submit(|ticket| Event::Leave(ticket, vec![leaving]))
     }
 
-    pub(super) fn commit(&mut self, id: &str, generation: i32, offset: i64) -> Answer<CommitReply> {
-        self.ask(|ticket| Event::Commit(ticket, commit(id, generation, "t", offset)))
+    pub(super) fn commit(
+        &mut self,
+        id: &str,
+        generation: i32,
+        offset: i64,
+    ) -> ReplyReceiver<CommitReply> {
+        self.submit(|ticket| Event::Commit(ticket, commit(id, generation, "t", offset)))
     }
 
-    pub(super) fn fetched(&mut self, topic: &str) -> Fetched {
-        let wanted = Wanted::These(vec![(topic.into(), 0)]);
-        now(self.ask(|ticket| Event::FetchOffsets(ticket, wanted, None))).unwrap()
+    pub(super) fn fetched(&mut self, topic: &str) -> FetchedOffsets {
+        let selection = OffsetSelection::Partitions(vec![(topic.into(), 0)]);
+        received(self.submit(|ticket| Event::FetchOffsets(ticket, selection, None))).unwrap()
     }
 
     pub(super) fn committed(&mut self, topic: &str) -> Option<i64> {
@@ -231,24 +240,28 @@ impl World {
     }
 
     /// An offset as part of a producer's transaction.
-    pub(super) fn stage(&mut self, producer: i64, offset: i64) -> Answer<CommitReply> {
+    pub(super) fn commit_transactional(
+        &mut self,
+        producer: i64,
+        offset: i64,
+    ) -> ReplyReceiver<CommitReply> {
         let commit = commit("", -1, "t", offset);
-        self.ask(|ticket| Event::Stage(ticket, commit, (producer, 0)))
+        self.submit(|ticket| Event::TransactionalCommit(ticket, commit, (producer, 0)))
     }
 
     pub(super) fn end_transaction(&mut self, producer: i64, commits: bool) {
         self.log.push(Entry::End(producer, commits));
-        self.step(Event::Ended(producer, commits));
+        self.step(Event::TransactionEnded(producer, commits));
     }
 
-    pub(super) fn describe(&mut self) -> Result<Description, Refusal> {
-        now(self.ask(Event::Describe))
+    pub(super) fn describe(&mut self) -> Result<ClassicDescription, GroupError> {
+        received(self.submit(Event::Describe))
     }
 
     /// Forms a stable group of the leader `a-1` and the member `b-2`, and returns its generation.
     pub(super) fn stable_pair(&mut self) -> i32 {
         let mut a = self.join(old_client("a"));
-        self.pass(5_000);
+        self.advance_time(5_000);
         let first = joined(&mut a);
         let mut b = self.join(old_client("b"));
         let mut a = self.rejoin(&first.member_id);
@@ -256,43 +269,46 @@ impl World {
         assert_eq!(joined(&mut b).generation, generation);
         let b = self.sync("b-2", generation, &[]);
         let a = self.sync("a-1", generation, &[("a-1", "p0"), ("b-2", "p1")]);
-        assert_eq!(share(a), "p0");
-        assert_eq!(share(b), "p1");
+        assert_eq!(assignment_text(a), "p0");
+        assert_eq!(assignment_text(b), "p1");
         generation
     }
 }
 
 /// Takes a response that must have arrived.
-pub(super) fn now<T>(mut answer: Answer<T>) -> T {
-    answer.try_recv().expect("answered by now")
+pub(super) fn received<T>(mut receiver: ReplyReceiver<T>) -> T {
+    receiver.try_recv().expect("answered by now")
 }
 
 /// Whether the response is still pending.
-pub(super) fn waits<T>(answer: &mut Answer<T>) -> bool {
-    matches!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty))
+pub(super) fn is_pending<T>(receiver: &mut ReplyReceiver<T>) -> bool {
+    matches!(
+        receiver.try_recv(),
+        Err(oneshot::error::TryRecvError::Empty)
+    )
 }
 
-pub(super) fn joined(answer: &mut Answer<JoinReply>) -> Joined {
-    match answer.try_recv().expect("answered by now") {
+pub(super) fn joined(receiver: &mut ReplyReceiver<JoinReply>) -> ClassicJoinResponse {
+    match receiver.try_recv().expect("answered by now") {
         JoinReply::Joined(joined) => joined,
         other => panic!("not joined: {other:?}"),
     }
 }
 
-pub(super) fn refused(mut answer: Answer<JoinReply>) -> Refusal {
-    match answer.try_recv().expect("answered by now") {
+pub(super) fn refused(mut receiver: ReplyReceiver<JoinReply>) -> GroupError {
+    match receiver.try_recv().expect("answered by now") {
         JoinReply::Refused(refusal) => refusal,
         other => panic!("not refused: {other:?}"),
     }
 }
 
-pub(super) fn share(answer: Answer<SyncReply>) -> String {
-    String::from_utf8(now(answer).expect("a share").assignment.to_vec()).unwrap()
+pub(super) fn assignment_text(receiver: ReplyReceiver<SyncReply>) -> String {
+    String::from_utf8(received(receiver).expect("a share").assignment.to_vec()).unwrap()
 }
 
 /// A client of JoinGroup 0 to 3: it joins at once, and need not come back with an id.
-pub(super) fn old_client(name: &str) -> Join {
-    Join {
+pub(super) fn old_client(name: &str) -> ClassicJoinRequest {
+    ClassicJoinRequest {
         member_id: "".into(),
         fresh_member_id: "".into(),
         instance_id: None,
@@ -301,32 +317,32 @@ pub(super) fn old_client(name: &str) -> Join {
         session_timeout: 10_000,
         rebalance_timeout: 60_000,
         protocol_type: "consumer".into(),
-        protocols: vec![offer("range", &["t"])],
-        takes_member_id: false,
-        takes_skip: false,
+        protocols: vec![protocol("range", &["t"])],
+        supports_member_id_required: false,
+        supports_skip_assignment: false,
         reason: None,
     }
 }
 
 /// A client of JoinGroup 9.
-pub(super) fn client(name: &str) -> Join {
-    Join {
-        takes_member_id: true,
-        takes_skip: true,
+pub(super) fn client(name: &str) -> ClassicJoinRequest {
+    ClassicJoinRequest {
+        supports_member_id_required: true,
+        supports_skip_assignment: true,
         ..old_client(name)
     }
 }
 
 /// A static member of JoinGroup 9.
-pub(super) fn static_client(instance: &str) -> Join {
-    Join {
+pub(super) fn static_client(instance: &str) -> ClassicJoinRequest {
+    ClassicJoinRequest {
         instance_id: Some(instance.into()),
         ..client(instance)
     }
 }
 
 /// A protocol with a subscription in the clients' own format.
-pub(super) fn offer(name: &str, topics: &[&str]) -> Protocol {
+pub(super) fn protocol(name: &str, topics: &[&str]) -> Protocol {
     let mut metadata = vec![0, 1];
     metadata.extend((topics.len() as i32).to_be_bytes());
     for topic in topics {
@@ -339,8 +355,12 @@ pub(super) fn offer(name: &str, topics: &[&str]) -> Protocol {
     }
 }
 
-pub(super) fn sync_request(id: &str, generation: i32, assignments: Vec<(Name, Bytes)>) -> Sync {
-    Sync {
+pub(super) fn sync_request(
+    id: &str,
+    generation: i32,
+    assignments: Vec<(Name, Bytes)>,
+) -> ClassicSyncRequest {
+    ClassicSyncRequest {
         member_id: id.into(),
         generation,
         instance_id: None,
@@ -353,8 +373,8 @@ pub(super) fn sync_request(id: &str, generation: i32, assignments: Vec<(Name, By
 /// The id that the topic of every commit has.
 pub(super) const TOPIC_ID: [u8; 16] = [4; 16];
 
-pub(super) fn commit(id: &str, generation: i32, topic: &str, offset: i64) -> Commit {
-    Commit {
+pub(super) fn commit(id: &str, generation: i32, topic: &str, offset: i64) -> CommitRequest {
+    CommitRequest {
         member_id: id.into(),
         generation,
         instance_id: None,

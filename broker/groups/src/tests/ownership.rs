@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const SESSION_MS: Millis = 10_000;
 
 enum PendingResponse {
-    Heartbeat(Answer<Result<HeartbeatResponse, Refusal>>),
-    Join(Answer<JoinReply>),
-    Sync(Answer<SyncReply>),
+    Heartbeat(ReplyReceiver<Result<HeartbeatResponse, GroupError>>),
+    Join(ReplyReceiver<JoinReply>),
+    Sync(ReplyReceiver<SyncReply>),
 }
 
 #[derive(Default)]
@@ -47,8 +47,9 @@ fn assign_as_leader(members: &[JoinedMember], partitions: i32) -> Vec<(Name, Byt
         owned[0].partitions.contains(&index)
     };
     let share = |(first, member): (i32, &JoinedMember)| {
-        let wanted = (first..partitions).step_by(members.len());
-        let free = wanted.filter(|index| members.iter().all(|m| m == member || !owns(m, *index)));
+        let candidates = (first..partitions).step_by(members.len());
+        let free =
+            candidates.filter(|index| members.iter().all(|m| m == member || !owns(m, *index)));
         (member.member_id.clone(), assignment(free.collect(), None))
     };
     (0..).zip(members).map(share).collect()
@@ -63,7 +64,7 @@ impl Client {
         }
     }
 
-    fn poll(&mut self, world: &mut World) {
+    fn poll(&mut self, world: &mut GroupHarness) {
         if let Some(next) = self.next.take() {
             self.must_rejoin = self.claimed.iter().any(|index| !next.contains(index));
             self.owned = next;
@@ -76,22 +77,22 @@ impl Client {
             self.must_rejoin = true;
             assert_ne!(
                 refusal,
-                Refusal::FencedMemberEpoch,
+                GroupError::FencedMemberEpoch,
                 "lost responses must not fence"
             );
             if !matches!(
                 refusal,
-                Refusal::NotAvailable | Refusal::RebalanceInProgress
+                GroupError::NotAvailable | GroupError::RebalanceInProgress
             ) {
                 (self.epoch, self.owned) = (0, Vec::new());
-                if self.is_classic && refusal == Refusal::UnknownMember {
+                if self.is_classic && refusal == GroupError::UnknownMember {
                     self.id = "".into();
                 }
             }
         }
     }
 
-    fn send(&mut self, world: &mut World) -> Verdict {
+    fn send(&mut self, world: &mut GroupHarness) -> GroupResult {
         self.sent_at = world.now;
         if !self.is_classic {
             self.pending = Some(PendingResponse::Heartbeat(
@@ -109,10 +110,10 @@ impl Client {
         Ok(())
     }
 
-    fn receive(&mut self, mut pending: PendingResponse, world: &mut World) -> Verdict {
-        fn take<T>(answer: &mut Answer<T>) -> Result<Option<T>, Refusal> {
+    fn receive(&mut self, mut pending: PendingResponse, world: &mut GroupHarness) -> GroupResult {
+        fn take<T>(answer: &mut ReplyReceiver<T>) -> Result<Option<T>, GroupError> {
             match answer.try_recv() {
-                Err(oneshot::error::TryRecvError::Closed) => Err(Refusal::NotAvailable),
+                Err(oneshot::error::TryRecvError::Closed) => Err(GroupError::NotAvailable),
                 other => Ok(other.ok()),
             }
         }
@@ -137,7 +138,7 @@ impl Client {
             (self.id, self.epoch, self.must_rejoin, self.sent_at) =
                 (joined.member_id, joined.generation, true, world.now);
             let shares = assign_as_leader(&joined.members, world.catalog.topic("t").unwrap().1);
-            self.pending = Some(PendingResponse::Sync(world.ask(|ticket| {
+            self.pending = Some(PendingResponse::Sync(world.submit(|ticket| {
                 Event::Sync(ticket, sync_request(&self.id, self.epoch, shares))
             })));
         } else {
@@ -150,7 +151,7 @@ impl Client {
         (self.next, self.lease_until) = (Some(assignment), self.sent_at + SESSION_MS);
     }
 
-    fn leave(&self, world: &mut World) {
+    fn leave(&self, world: &mut GroupHarness) {
         match self.is_classic {
             true => drop(world.leave(&self.id)),
             false => {
@@ -208,10 +209,10 @@ fn run(seed: u64) {
         random.random_range(1..12)
     };
     let classic_share = [0.0, 0.4, 0.7][seed as usize % 3];
-    let mut world = World::with_partitions(partitions);
+    let mut world = GroupHarness::with_partitions(partitions);
     world.group.limits.consumer.session_timeout_ms = SESSION_MS;
     world.group.limits.consumer.assignment_interval_ms = random.random_range(0..2) * 300;
-    world.prompt = false;
+    world.writes_immediately = false;
     let mut clients = BTreeMap::<u32, Client>::new();
     for step in 0..800 {
         let slot = random.random_range(0..4);
@@ -236,13 +237,15 @@ fn run(seed: u64) {
             (0..3, Some(_)) => clients.remove(&slot).unwrap().leave(&mut world),
             (3..6, Some(client)) => client.pending = None,
             (6..60, Some(client)) => client.poll(&mut world),
-            (60..80, _) if !world.open.is_empty() => {
+            (60..80, _) if !world.pending_writes.is_empty() => {
                 let token = world.write_next();
                 world.step(Event::Persisted(token));
             }
-            (80, _) if !world.open.is_empty() => world.fail_write(WriteError::Unavailable),
+            (80, _) if !world.pending_writes.is_empty() => {
+                world.fail_write(WriteError::Unavailable)
+            }
             (81, _) => {
-                if !world.open.is_empty() && random.random() {
+                if !world.pending_writes.is_empty() && random.random() {
                     world.write_next();
                 }
                 compact(&mut world.log);
@@ -252,15 +255,15 @@ fn run(seed: u64) {
                 partitions += 1;
                 world.set_topics(&[("t", TOPIC, partitions)]);
             }
-            (83, _) => drop(world.ask(Event::Delete)),
+            (83, _) => drop(world.submit(Event::Delete)),
             (84..90, _) => world.run_job(),
-            (90.., _) => world.pass(random.random_range(0..1_500)),
+            (90.., _) => world.advance_time(random.random_range(0..1_500)),
             _ => {}
         }
         check_owners(&mut clients, world.now);
     }
     for _ in 0..120 {
-        world.pass(500);
+        world.advance_time(500);
         world.run_job();
         check_owners(&mut clients, world.now);
         clients

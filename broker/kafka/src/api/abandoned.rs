@@ -1,6 +1,6 @@
 //! Lets a handler finish after its client has disconnected, which would otherwise cancel it.
 
-use super::{Answer, Answering};
+use super::{HandlerFuture, HandlerOutcome};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -34,7 +34,11 @@ impl AbandonedRequests {
 
     /// The result runs `handler` in the caller's task. If it is dropped before its end, even unpolled, the handler moves to a
     /// task of its own, as far as the budget allows.
-    pub(super) fn outlive_client(&self, request_bytes: usize, handler: Answering) -> Answering {
+    pub(super) fn outlive_client(
+        &self,
+        request_bytes: usize,
+        handler: HandlerFuture,
+    ) -> HandlerFuture {
         let mut guard = SpawnOnDrop {
             handler: Some(handler),
             requests: self.clone(),
@@ -46,15 +50,15 @@ impl AbandonedRequests {
 
 struct SpawnOnDrop {
     /// Absent once it has ended or panicked.
-    handler: Option<Answering>,
+    handler: Option<HandlerFuture>,
     requests: AbandonedRequests,
     bytes: u32,
 }
 
 impl SpawnOnDrop {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<HandlerOutcome> {
         let Some(mut handler) = self.handler.take() else {
-            return Poll::Ready(Answer::Close);
+            return Poll::Ready(HandlerOutcome::Close);
         };
         let outcome = handler.as_mut().poll(cx);
         self.handler = outcome.is_pending().then_some(handler);
@@ -105,7 +109,7 @@ mod tests {
         let handler = Box::pin(async move {
             tokio::time::sleep(duration).await;
             finish.send(()).unwrap();
-            Answer::Close
+            HandlerOutcome::Close
         });
         let running = requests.outlive_client(request_bytes, handler);
         if is_polled {
@@ -146,8 +150,8 @@ mod tests {
     #[tokio::test]
     async fn a_connected_client_needs_no_budget() {
         let requests = AbandonedRequests::new(watch::channel(false).1);
-        let handler = Box::pin(async { Answer::Nothing(SECOND) });
+        let handler = Box::pin(async { HandlerOutcome::NoResponse(SECOND) });
         let answer = requests.outlive_client(usize::MAX, handler).await;
-        assert!(matches!(answer, Answer::Nothing(SECOND)));
+        assert!(matches!(answer, HandlerOutcome::NoResponse(SECOND)));
     }
 }

@@ -4,7 +4,7 @@
 //! deletion that matches nothing. With `auth.acls = "off"`, ACLs can be neither listed nor changed,
 //! as in Kafka without an authorizer. `access` evaluates ACLs, and `cluster` stores them.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{
     Acl, AclFilter, Kind, NameFilter, Operation, Pattern, Permission, Resource,
 };
@@ -27,21 +27,21 @@ const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 /// An error code with its message.
-type Refused = (ErrorCode, String);
+type ApiError = (ErrorCode, String);
 
-fn invalid(why: impl Into<String>) -> Refused {
+fn invalid(why: impl Into<String>) -> ApiError {
     (ErrorCode::InvalidRequest, why.into())
 }
 
-fn told((code, why): Refused) -> (i16, Option<StrBytes>) {
-    (errors::told(code), Some(why.into()))
+fn encode_error((code, why): ApiError) -> (i16, Option<StrBytes>) {
+    (errors::to_wire(code), Some(why.into()))
 }
 
 fn check_permission(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     operation: Operation,
-) -> Result<(), Refused> {
+) -> Result<(), ApiError> {
     if !services.has_acls() {
         let why = "this cluster has no authorizer: `auth.acls` is off";
         return Err((ErrorCode::SecurityDisabled, why.into()));
@@ -50,17 +50,17 @@ fn check_permission(
         true => Ok(()),
         false => {
             let code = errors::denied(Kind::Cluster);
-            Err((code, errors::needed_on_cluster(operation)))
+            Err((code, errors::cluster_denial_message(operation)))
         }
     }
 }
 
 pub fn describe(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
-    let wanted = message!(DeleteAclsFilter {
+    let requested = message!(DeleteAclsFilter {
         resource_type_filter: request.resource_type_filter,
         resource_name_filter: request.resource_name_filter,
         pattern_type_filter: request.pattern_type_filter,
@@ -70,13 +70,13 @@ pub fn describe(
         permission_type: request.permission_type,
     });
     let allowed = check_permission(services, context, Operation::Describe);
-    match allowed.and_then(|()| filter(&wanted)) {
+    match allowed.and_then(|()| filter(&requested)) {
         Ok(filter) => message!(DescribeAclsResponse {
             error_message: None,
             resources: by_resource(services.cluster.view().acls.find(&filter)),
         }),
         Err(refused) => {
-            let (error_code, error_message) = told(refused);
+            let (error_code, error_message) = encode_error(refused);
             message!(DescribeAclsResponse {
                 error_code,
                 error_message,
@@ -114,25 +114,25 @@ fn by_resource<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<DescribeAclsResou
 /// The good ones are created together, whatever the others are.
 pub async fn create(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     let allowed = check_permission(&services, &context, Operation::Alter);
-    let asked = request.creations.iter().map(|wanted| {
+    let parsed = request.creations.iter().map(|creation| {
         allowed.clone()?;
-        acl(wanted)
+        acl(creation)
     });
-    let asked: Vec<Result<Acl, Refused>> = asked.collect();
-    let add: Vec<Acl> = asked.iter().flatten().cloned().collect();
+    let parsed: Vec<Result<Acl, ApiError>> = parsed.collect();
+    let add: Vec<Acl> = parsed.iter().flatten().cloned().collect();
     let done = alter(&services, add.clone(), Vec::new()).await;
     if done.is_ok() {
         for acl in &add {
             context.audit_change(&format!("added an ACL: {acl}"));
         }
     }
-    let results = asked.into_iter().map(|asked| {
-        let done = asked.and_then(|_| done.clone());
-        let (error_code, error_message) = done.err().map_or((0, None), told);
+    let results = parsed.into_iter().map(|parsed| {
+        let done = parsed.and_then(|_| done.clone());
+        let (error_code, error_message) = done.err().map_or((0, None), encode_error);
         message!(AclCreationResult {
             error_code,
             error_message,
@@ -145,17 +145,17 @@ pub async fn create(
 
 pub async fn delete(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     let allowed = check_permission(&services, &context, Operation::Alter);
     let state = services.cluster.view();
-    let found = request.filters.iter().map(|wanted| {
+    let found = request.filters.iter().map(|requested| {
         allowed.clone()?;
-        let filter = filter(wanted)?;
+        let filter = filter(requested)?;
         Ok(state.acls.find(&filter).cloned().collect())
     });
-    let found: Vec<Result<Vec<Acl>, Refused>> = found.collect();
+    let found: Vec<Result<Vec<Acl>, ApiError>> = found.collect();
     let remove: Vec<Acl> = found.iter().flatten().flatten().cloned().collect();
     let done = alter(&services, Vec::new(), remove.clone()).await;
     if done.is_ok() {
@@ -171,7 +171,7 @@ pub async fn delete(
                 matching_acls: deleted.iter().map(deleted_acl).collect(),
             }),
             Err(refused) => {
-                let (error_code, error_message) = told(refused);
+                let (error_code, error_message) = encode_error(refused);
                 message!(DeleteAclsFilterResult {
                     error_code,
                     error_message,
@@ -197,7 +197,7 @@ fn deleted_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
     })
 }
 
-async fn alter(services: &Services, add: Vec<Acl>, remove: Vec<Acl>) -> Result<(), Refused> {
+async fn alter(services: &Services, add: Vec<Acl>, remove: Vec<Acl>) -> Result<(), ApiError> {
     if add.is_empty() && remove.is_empty() {
         return Ok(());
     }
@@ -206,19 +206,27 @@ async fn alter(services: &Services, add: Vec<Acl>, remove: Vec<Acl>) -> Result<(
 }
 
 /// Decodes the wire code of an enum.
-fn known<T>(what: &str, code: i8, of: impl Fn(i8) -> Option<T>) -> Result<T, Refused> {
+fn parse_code<T>(what: &str, code: i8, of: impl Fn(i8) -> Option<T>) -> Result<T, ApiError> {
     of(code).ok_or_else(|| invalid(format!("there is no {what} of number {code}")))
 }
 
-fn acl(wanted: &AclCreation) -> Result<Acl, Refused> {
+fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
     let acl = Acl {
-        kind: known("type of resource", wanted.resource_type, Kind::from_code)?,
-        name: wanted.resource_name.to_string(),
-        pattern: known("pattern", wanted.resource_pattern_type, Pattern::from_code)?,
-        principal: wanted.principal.to_string(),
-        host: wanted.host.to_string(),
-        operation: known("operation", wanted.operation, Operation::from_code)?,
-        permission: known("permission", wanted.permission_type, Permission::from_code)?,
+        kind: parse_code("type of resource", creation.resource_type, Kind::from_code)?,
+        name: creation.resource_name.to_string(),
+        pattern: parse_code(
+            "pattern",
+            creation.resource_pattern_type,
+            Pattern::from_code,
+        )?,
+        principal: creation.principal.to_string(),
+        host: creation.host.to_string(),
+        operation: parse_code("operation", creation.operation, Operation::from_code)?,
+        permission: parse_code(
+            "permission",
+            creation.permission_type,
+            Permission::from_code,
+        )?,
     };
     acl.check()
         .map_err(|mistake| invalid(mistake.to_string()))?;
@@ -226,37 +234,45 @@ fn acl(wanted: &AclCreation) -> Result<Acl, Refused> {
 }
 
 /// Decodes the code of a filter field. `None` matches any value.
-fn filtered<T>(what: &str, code: i8, of: impl Fn(i8) -> Option<T>) -> Result<Option<T>, Refused> {
+fn parse_filter_code<T>(
+    what: &str,
+    code: i8,
+    of: impl Fn(i8) -> Option<T>,
+) -> Result<Option<T>, ApiError> {
     match code {
         ANY => Ok(None),
-        code => known(what, code, of).map(Some),
+        code => parse_code(what, code, of).map(Some),
     }
 }
 
-fn filter(wanted: &DeleteAclsFilter) -> Result<AclFilter, Refused> {
-    let name = wanted
+fn filter(requested: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
+    let name = requested
         .resource_name_filter
         .as_ref()
         .map(ToString::to_string);
-    let name = match (wanted.pattern_type_filter, name) {
+    let name = match (requested.pattern_type_filter, name) {
         (MATCH, Some(name)) => NameFilter::Affecting(name),
         (MATCH, None) => NameFilter::AnyName(None),
         (code, name) => {
-            let pattern = filtered("pattern", code, Pattern::from_code)?;
+            let pattern = parse_filter_code("pattern", code, Pattern::from_code)?;
             match name {
                 Some(name) => NameFilter::Exactly(pattern, name),
                 None => NameFilter::AnyName(pattern),
             }
         }
     };
-    let kind = wanted.resource_type_filter;
+    let kind = requested.resource_type_filter;
     Ok(AclFilter {
-        kind: filtered("type of resource", kind, Kind::from_code)?,
+        kind: parse_filter_code("type of resource", kind, Kind::from_code)?,
         name,
-        principal: wanted.principal_filter.as_ref().map(ToString::to_string),
-        host: wanted.host_filter.as_ref().map(ToString::to_string),
-        operation: filtered("operation", wanted.operation, Operation::from_code)?,
-        permission: filtered("permission", wanted.permission_type, Permission::from_code)?,
+        principal: requested.principal_filter.as_ref().map(ToString::to_string),
+        host: requested.host_filter.as_ref().map(ToString::to_string),
+        operation: parse_filter_code("operation", requested.operation, Operation::from_code)?,
+        permission: parse_filter_code(
+            "permission",
+            requested.permission_type,
+            Permission::from_code,
+        )?,
     })
 }
 
@@ -264,7 +280,7 @@ fn filter(wanted: &DeleteAclsFilter) -> Result<AclFilter, Refused> {
 mod tests {
     use super::*;
 
-    fn wanted(pattern_type_filter: i8, name: Option<&str>) -> DeleteAclsFilter {
+    fn request_filter(pattern_type_filter: i8, name: Option<&str>) -> DeleteAclsFilter {
         message!(DeleteAclsFilter {
             resource_type_filter: ANY,
             resource_name_filter: name.map(StrBytes::from),
@@ -276,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_filters_pattern_says_how_its_name_is_meant() {
-        let name = |pattern, name| filter(&wanted(pattern, name)).unwrap().name;
+        let name = |pattern, name| filter(&request_filter(pattern, name)).unwrap().name;
         let exactly = |pattern| NameFilter::Exactly(pattern, "a".into());
         assert_eq!(name(ANY, Some("a")), exactly(None));
         assert_eq!(name(MATCH, Some("a")), NameFilter::Affecting("a".into()));
@@ -289,10 +305,10 @@ mod tests {
     #[test]
     fn numbers_that_stand_for_nothing_are_refused() {
         for pattern in [0, 5, -1] {
-            let (code, why) = filter(&wanted(pattern, None)).unwrap_err();
+            let (code, why) = filter(&request_filter(pattern, None)).unwrap_err();
             assert_eq!(code, ErrorCode::InvalidRequest, "{why}");
         }
-        let mut wanted = message!(AclCreation {
+        let mut creation = message!(AclCreation {
             resource_type: 2,
             resource_name: "a".into(),
             resource_pattern_type: 3,
@@ -301,8 +317,8 @@ mod tests {
             operation: ANY,
             permission_type: 3,
         });
-        assert!(acl(&wanted).unwrap_err().1.contains("operation"));
-        wanted.operation = 3;
-        assert!(acl(&wanted).is_ok());
+        assert!(acl(&creation).unwrap_err().1.contains("operation"));
+        creation.operation = 3;
+        assert!(acl(&creation).is_ok());
     }
 }

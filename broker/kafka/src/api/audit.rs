@@ -1,6 +1,6 @@
 //! How the changes of Kafka requests reach the audit log. The authorizer logs denials, for every API.
 
-use super::Context;
+use super::RequestContext;
 use logd_base::access::shortened;
 use logd_proto::api::served::{Request, Response};
 use logd_proto::messages::{
@@ -19,7 +19,7 @@ type DescribeChange = fn(&Request, &Response) -> Option<String>;
 pub(super) enum AuditPolicy {
     /// The API reads, carries client traffic, or neither deletes nor grants anything.
     Unaudited,
-    /// The handler calls [`Context::audit_change`] for each change that it has made.
+    /// The handler calls [`RequestContext::audit_change`] for each change that it has made.
     InHandler,
     /// One entry lists the items that the response reports as successful.
     FromResponse(DescribeChange),
@@ -27,7 +27,11 @@ pub(super) enum AuditPolicy {
 
 impl AuditPolicy {
     /// Copies the request if its entry is written after the response.
-    pub fn retain(&self, context: &Context, request: &Request) -> Option<Box<AuditedRequest>> {
+    pub fn retain(
+        &self,
+        context: &RequestContext,
+        request: &Request,
+    ) -> Option<Box<AuditedRequest>> {
         let Self::FromResponse(describe) = *self else {
             return None;
         };
@@ -41,7 +45,7 @@ impl AuditPolicy {
 
 /// Holds the request itself, because an item's text can take hundreds of times the item's memory.
 pub(super) struct AuditedRequest {
-    context: Context,
+    context: RequestContext,
     request: Request,
     describe: DescribeChange,
 }

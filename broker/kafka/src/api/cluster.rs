@@ -1,7 +1,7 @@
 //! DescribeCluster: lists the brokers with their advertised addresses for the request's listener.
 
 use super::metadata::{brokers, listed_controller};
-use super::{Context, Services, errors, operations};
+use super::{RequestContext, Services, errors, operations};
 use logd_proto::messages::describe_cluster_response::DescribeClusterBroker;
 use logd_proto::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use logd_proto::{ErrorCode, message};
@@ -12,7 +12,7 @@ const CONTROLLERS: i8 = 2;
 
 pub fn describe(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let refused = match request.endpoint_type {
@@ -28,7 +28,7 @@ pub fn describe(
     };
     if let Some((code, why)) = refused {
         return message!(DescribeClusterResponse {
-            error_code: errors::told(code),
+            error_code: errors::to_wire(code),
             error_message: Some(why.into()),
             endpoint_type: request.endpoint_type,
             controller_id: -1,
@@ -59,7 +59,7 @@ pub fn describe(
         brokers: known
             .filter(|b| request.include_fenced_brokers || !b.is_fenced)
             .collect(),
-        cluster_authorized_operations: operations::told_of_cluster(
+        cluster_authorized_operations: operations::authorized_on_cluster(
             services,
             context,
             request.include_cluster_authorized_operations,

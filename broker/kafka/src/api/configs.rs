@@ -25,7 +25,7 @@ const GROUP: i8 = 32;
 
 /// The ACL resource that protects a config resource. Anything but a topic or a group belongs to the
 /// cluster.
-fn guarded(kind: i8, name: &str) -> Resource<'_> {
+fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
     match kind {
         TOPIC => Resource::topic(name),
         GROUP => Resource::group(name),
@@ -37,7 +37,7 @@ fn guarded(kind: i8, name: &str) -> Resource<'_> {
 ///
 /// # Errors
 /// The name, if it is neither empty nor a number.
-fn broker_named(name: &str) -> Result<Option<i32>, String> {
+fn parse_broker_id(name: &str) -> Result<Option<i32>, String> {
     match name.parse::<i32>() {
         _ if name.is_empty() => Ok(None),
         Ok(id) => Ok(Some(id)),
@@ -69,7 +69,7 @@ fn kind_code(kind: Kind) -> i8 {
 }
 
 /// Encodes a config entry for a CreateTopics response.
-pub(super) fn created(described: &ConfigEntry) -> CreatableTopicConfigs {
+pub(super) fn to_creatable_config(described: &ConfigEntry) -> CreatableTopicConfigs {
     message!(CreatableTopicConfigs {
         name: described.name.as_str().into(),
         value: Some(StrBytes::from(described.value())),

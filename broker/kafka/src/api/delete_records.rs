@@ -1,7 +1,7 @@
 //! DeleteRecords: each partition's leader advances the log start offset on all replicas.
 
 use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use futures_util::StreamExt;
 use logd_cluster::Topic;
 use logd_proto::messages::delete_records_request::DeleteRecordsPartition;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The partitions of a request are processed concurrently, so that their commands share flushes.
-const AT_ONCE: usize = 64;
+const CONCURRENT_PARTITIONS: usize = 64;
 
 /// Advancing the log start offset needs a flush, unlike in Kafka. A client's timeout of 0 means "do
 /// not wait for followers", and must not prevent the deletion.
@@ -28,7 +28,7 @@ const NO_OFFSET: i64 = -1;
 
 pub async fn delete(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -46,7 +46,7 @@ pub async fn delete(
                 let topic = resolved.map_err(|code| reference.partition_error(&view, index, code));
                 delete_one(&services, topic, requested, deadline, &wait)
             })
-            .buffered(AT_ONCE);
+            .buffered(CONCURRENT_PARTITIONS);
         let partitions = each.collect().await;
         topics.push(message!(DeleteRecordsTopicResult {
             name: topic.name,
@@ -63,7 +63,7 @@ async fn delete_one(
     deadline: Instant,
     wait: &LeaderWait,
 ) -> DeleteRecordsPartitionResult {
-    let moved = async { move_start(services, topic?, &requested, wait).await };
+    let moved = async { advance_log_start(services, topic?, &requested, wait).await };
     let moved = match tokio::time::timeout_at(deadline, moved).await {
         Ok(moved) => moved,
         Err(_) => Err(ErrorCode::RequestTimedOut),
@@ -75,11 +75,11 @@ async fn delete_one(
     message!(DeleteRecordsPartitionResult {
         partition_index: requested.partition_index,
         low_watermark,
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
     })
 }
 
-async fn move_start(
+async fn advance_log_start(
     services: &Services,
     topic: &Topic,
     requested: &DeleteRecordsPartition,

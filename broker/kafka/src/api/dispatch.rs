@@ -7,10 +7,10 @@ use super::groups::{
     consumer_describe, consumer_heartbeat, denied, membership, offsets, overview, removal,
 };
 use super::{
-    Answer, Answering, Context, Handler, RequestTimer, Services, acls, cluster, configs,
-    delete_records, elect, features, fetch, find_coordinator, leader_epoch, list_offsets, log_dirs,
-    metadata, partitions, produce, producer_id, producers, quorum, quotas, ready, reassign, share,
-    topic_partitions, topics, transactions, unregister, users, versions,
+    Handler, HandlerFuture, HandlerOutcome, RequestContext, RequestTimer, Services, acls, cluster,
+    configs, delete_records, elect, features, fetch, find_coordinator, leader_epoch, list_offsets,
+    log_dirs, metadata, partitions, produce, producer_id, producers, quorum, quotas, ready,
+    reassign, share, topic_partitions, topics, transactions, unregister, users, versions,
 };
 use MetadataPolicy::{CatchUp, Local};
 use logd_base::access::Kind::{self, Cluster, Group, Topic};
@@ -77,7 +77,7 @@ macro_rules! api_table {
         }
 
         #[allow(unused_variables, reason = "the SASL rows ignore their requests")]
-        async fn start_handler($services: Arc<Services>, $context: Context, request: Request) -> Answering {
+        async fn start_handler($services: Arc<Services>, $context: RequestContext, request: Request) -> HandlerFuture {
             match request {
                 $(Request::$api($request) => $handler,)+
                 _ => close(),
@@ -90,15 +90,15 @@ api_table! {
     services: s, context: c, request: r;
 
     // Records
-    Produce: Pipelined, Local, Unaudited => produce::take(s, c, r).await;
-    Fetch: Pipelined, Local, Unaudited => defer(fetch::answer(s, c, r));
-    ListOffsets: Serial, Local, Unaudited => defer(list_offsets::answer(s, c, r));
-    OffsetForLeaderEpoch: Serial, Local, Unaudited => defer(leader_epoch::answer(s, c, r));
+    Produce: Pipelined, Local, Unaudited => produce::handle(s, c, r).await;
+    Fetch: Pipelined, Local, Unaudited => defer(fetch::handle(s, c, r));
+    ListOffsets: Serial, Local, Unaudited => defer(list_offsets::handle(s, c, r));
+    OffsetForLeaderEpoch: Serial, Local, Unaudited => defer(leader_epoch::handle(s, c, r));
     DescribeProducers: Serial, Local, Unaudited => defer(producers::describe(s, c, r));
     DeleteRecords: Serial, Local, FromResponse(audit::deleted_records) => defer(delete_records::delete(s, c, r));
 
     // Topics
-    Metadata: Serial, Local, Unaudited => defer(metadata::answer(s, c, r));
+    Metadata: Serial, Local, Unaudited => defer(metadata::handle(s, c, r));
     DescribeTopicPartitions: Serial, Local, Unaudited => defer(topic_partitions::describe(s, c, r));
     CreateTopics: Serial, CatchUp(Create, &[Cluster, Topic]), Unaudited => defer(topics::create(s, c, r));
     DeleteTopics: Serial, CatchUp(Delete, &[Cluster, Topic]), InHandler => defer(topics::delete(s, c, r));
@@ -109,7 +109,7 @@ api_table! {
     ListPartitionReassignments: Serial, Local, Unaudited => ready(reassign::list(&s, &c, r));
 
     // Consumer groups. Boxing keeps their futures out of the one that every request uses.
-    FindCoordinator: Serial, Local, Unaudited => defer(find_coordinator::answer(s, c, r));
+    FindCoordinator: Serial, Local, Unaudited => defer(find_coordinator::handle(s, c, r));
     JoinGroup: Pipelined, Local, Unaudited => defer(Box::pin(membership::join(&s.groups, &c, r, s.stop())).await);
     SyncGroup: Pipelined, Local, Unaudited => defer(Box::pin(membership::sync(&s.groups, &c, r, s.stop())).await);
     Heartbeat: Pipelined, Local, Unaudited => defer(Box::pin(membership::heartbeat(&s.groups, r)).await);
@@ -135,7 +135,7 @@ api_table! {
     DeleteShareGroupOffsets: Serial, Local, InHandler => defer(share::delete_offsets(s, c, r));
 
     // Transactions
-    InitProducerId: Serial, Local, Unaudited => defer(producer_id::answer(s, c, r));
+    InitProducerId: Serial, Local, Unaudited => defer(producer_id::handle(s, c, r));
     AddPartitionsToTxn: Serial, Local, Unaudited => defer(transactions::add_partitions(s, c, r));
     AddOffsetsToTxn: Serial, Local, Unaudited => defer(transactions::add_offsets(s, c, r));
     TxnOffsetCommit: Serial, Local, Unaudited => defer(transactions::commit_offsets(s, c, r));
@@ -189,22 +189,22 @@ pub(crate) fn is_pipelined(api: ApiKey) -> bool {
 }
 
 /// Leaves the work to the future that yields the response.
-fn defer<R: Into<Response>>(future: impl Future<Output = R> + Send + 'static) -> Answering {
-    Box::pin(async move { Answer::Respond(future.await.into()) })
+fn defer<R: Into<Response>>(future: impl Future<Output = R> + Send + 'static) -> HandlerFuture {
+    Box::pin(async move { HandlerOutcome::Respond(future.await.into()) })
 }
 
-fn close() -> Answering {
-    Box::pin(std::future::ready(Answer::Close))
+fn close() -> HandlerFuture {
+    Box::pin(std::future::ready(HandlerOutcome::Close))
 }
 
 fn api_versions(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     let cluster = &services.cluster;
     let broker = (cluster.cluster_id(), cluster.node_id());
-    versions::answer(request, context.version, &cluster.view(), broker)
+    versions::handle(request, context.version, &cluster.view(), broker)
 }
 
 /// The broker's [`Handler`].
@@ -212,16 +212,16 @@ fn api_versions(
 pub struct Api(pub Arc<Services>);
 
 impl Handler for Api {
-    fn has_produce_quota(&self, context: &Context) -> bool {
+    fn has_produce_quota(&self, context: &RequestContext) -> bool {
         self.0.has_produce_quota(context)
     }
 
-    fn request_timer(&self, context: &Context) -> RequestTimer {
+    fn request_timer(&self, context: &RequestContext) -> RequestTimer {
         RequestTimer::new(&self.0, context)
     }
 
     fn charge_connection(&self, client: IpAddr) -> Duration {
-        self.0.connected(client)
+        self.0.charge_connection(client)
     }
 
     fn connection_closed(&self, connection: u64) {
@@ -231,7 +231,7 @@ impl Handler for Api {
         }
     }
 
-    async fn take(&self, context: Context, request: Request) -> Answering {
+    async fn handle(&self, context: RequestContext, request: Request) -> HandlerFuture {
         let services = &self.0;
         let Some(policy) = policy(request.api()) else {
             return close();
@@ -253,7 +253,7 @@ impl Handler for Api {
                 metadata.catch_up().await;
             }
             let outcome = handler.await;
-            if let (Some(audited), Answer::Respond(response)) = (audited, &outcome) {
+            if let (Some(audited), HandlerOutcome::Respond(response)) = (audited, &outcome) {
                 audited.record(response);
             }
             outcome

@@ -3,7 +3,7 @@
 //! An election is a leadership transfer by the current leader. A Raft group without a leader elects
 //! one by itself. Unclean elections are not supported, and are rejected with an explanation.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use futures_util::StreamExt;
 use logd_base::access::{Operation, Resource};
 use logd_cluster::ElectError;
@@ -15,38 +15,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The most leadership transfers that one request runs concurrently.
-const AT_ONCE: usize = 16;
+const CONCURRENT_TRANSFERS: usize = 16;
 
 /// From this version on, the request has an election type.
-const SAYS_TYPE: i16 = 1;
+const ELECTION_TYPE_SINCE: i16 = 1;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 pub async fn elect(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     if !services.may(&context, Operation::Alter, Resource::CLUSTER) {
         return denied(request);
     }
-    let kind = match context.version < SAYS_TYPE {
+    let kind = match context.version < ELECTION_TYPE_SINCE {
         true => PREFERRED,
         false => request.election_type,
     };
-    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let request_timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let everything = request.topic_partitions.is_none();
-    let wanted: Vec<(StrBytes, i32)> = match request.topic_partitions {
+    let requested: Vec<(StrBytes, i32)> = match request.topic_partitions {
         Some(topics) => topics
             .into_iter()
             .flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic.clone(), p)))
             .collect(),
-        None => all(&services),
+        None => all_partitions(&services),
     };
-    let (services, deadline) = (&services, tokio::time::Instant::now() + patience);
-    let mut results = futures_util::stream::iter(wanted)
+    let (services, deadline) = (&services, tokio::time::Instant::now() + request_timeout);
+    let mut results = futures_util::stream::iter(requested)
         .map(|(topic, index)| async move {
-            let done = one(services, kind, &topic, index);
+            let done = elect_partition(services, kind, &topic, index);
             let done = match tokio::time::timeout_at(deadline, done).await {
                 Ok(done) => done.map_err(|e| (errors::elect(&e), e.to_string())),
                 Err(_) => Err((
@@ -56,7 +56,7 @@ pub async fn elect(
             };
             (topic, index, done)
         })
-        .buffer_unordered(AT_ONCE);
+        .buffer_unordered(CONCURRENT_TRANSFERS);
     let mut topics: BTreeMap<StrBytes, Vec<PartitionResult>> = BTreeMap::new();
     while let Some((topic, partition_id, done)) = results.next().await {
         let (code, why) = match done {
@@ -68,7 +68,7 @@ pub async fn elect(
         };
         let result = message!(PartitionResult {
             partition_id,
-            error_code: errors::told(code),
+            error_code: errors::to_wire(code),
             error_message: why.map(StrBytes::from),
         });
         topics.entry(topic).or_default().push(result);
@@ -107,7 +107,7 @@ fn denied(request: ElectLeadersRequest) -> ElectLeadersResponse {
     })
 }
 
-fn all(services: &Services) -> Vec<(StrBytes, i32)> {
+fn all_partitions(services: &Services) -> Vec<(StrBytes, i32)> {
     let state = services.cluster.view();
     let partitions = state.topics.values().flat_map(|t| {
         let name = StrBytes::from(t.name.as_str());
@@ -116,7 +116,12 @@ fn all(services: &Services) -> Vec<(StrBytes, i32)> {
     partitions.collect()
 }
 
-async fn one(services: &Services, kind: i8, topic: &str, index: i32) -> Result<(), ElectError> {
+async fn elect_partition(
+    services: &Services,
+    kind: i8,
+    topic: &str,
+    index: i32,
+) -> Result<(), ElectError> {
     let state = services.cluster.view();
     let known = state.topic(topic).ok_or(ElectError::UnknownPartition)?;
     known.target(index).ok_or(ElectError::UnknownPartition)?;

@@ -21,7 +21,7 @@ const CONCURRENT_TRANSACTIONS_SINCE: i16 = 12;
 
 /// Replaces a code that clients of this API version do not know or expect, and would treat as
 /// fatal, with one that makes them retry. Kafka uses the same replacements.
-pub fn understood(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
+pub fn for_version(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
     match (api, code) {
         (ApiKey::ListOffsets, ErrorCode::OffsetNotAvailable)
             if version < OFFSET_NOT_AVAILABLE_SINCE =>
@@ -49,7 +49,7 @@ pub fn understood(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
 }
 
 /// Returns the code's number for a response, and counts errors in the metrics.
-pub fn told(code: ErrorCode) -> i16 {
+pub fn to_wire(code: ErrorCode) -> i16 {
     if !code.is_none() {
         metrics::error_answered(code);
     }
@@ -69,12 +69,12 @@ pub fn denied(kind: Kind) -> ErrorCode {
 /// The code and message for a client that lacks this permission on the cluster.
 pub fn denied_on_cluster(operation: Operation) -> (i16, Option<StrBytes>) {
     (
-        told(denied(Kind::Cluster)),
-        Some(needed_on_cluster(operation).into()),
+        to_wire(denied(Kind::Cluster)),
+        Some(cluster_denial_message(operation).into()),
     )
 }
 
-pub fn needed_on_cluster(operation: Operation) -> String {
+pub fn cluster_denial_message(operation: Operation) -> String {
     format!("this needs {operation:?} on the cluster, which you do not have")
 }
 
@@ -116,7 +116,7 @@ pub fn append(error: &AppendError) -> ErrorCode {
             ErrorCode::NotEnoughReplicas
         }
         AppendError::ReadOnlyMirror => ErrorCode::PolicyViolation,
-        AppendError::WrittenByTooFew { .. } => ErrorCode::NotEnoughReplicasAfterAppend,
+        AppendError::TooFewReplicasAfterAppend { .. } => ErrorCode::NotEnoughReplicasAfterAppend,
         // Retriable, and what Kafka's own log layer answers when a disk refuses a write.
         AppendError::DiskFull | AppendError::Stopped(_) => ErrorCode::KafkaStorageError,
         AppendError::Unknown => ErrorCode::RequestTimedOut,
@@ -195,7 +195,7 @@ pub fn describe_configs(error: &DescribeConfigsError) -> ErrorCode {
         DescribeConfigsError::InvalidTopic => ErrorCode::InvalidTopic,
         DescribeConfigsError::OtherBroker { .. }
         | DescribeConfigsError::UnknownType(_)
-        | DescribeConfigsError::NoGroup => ErrorCode::InvalidRequest,
+        | DescribeConfigsError::EmptyGroupName => ErrorCode::InvalidRequest,
     }
 }
 
@@ -233,13 +233,13 @@ pub fn alter_configs(error: &AlterConfigsError) -> ErrorCode {
         ) => ErrorCode::InvalidConfig,
         AlterConfigsError::Topic(AlterTopicError::AboveLevel(_)) => ErrorCode::UnsupportedVersion,
         AlterConfigsError::Topic(AlterTopicError::Unavailable(_)) => ErrorCode::NotController,
-        AlterConfigsError::Twice
-        | AlterConfigsError::KeyTwice(_)
+        AlterConfigsError::DuplicateResource
+        | AlterConfigsError::DuplicateKey(_)
         | AlterConfigsError::NoValue(_)
         | AlterConfigsError::UnknownOperation(_)
         | AlterConfigsError::UnknownType(_)
-        | AlterConfigsError::NoTopic
-        | AlterConfigsError::NoBroker(_) => ErrorCode::InvalidRequest,
+        | AlterConfigsError::EmptyTopicName
+        | AlterConfigsError::InvalidBrokerId(_) => ErrorCode::InvalidRequest,
         AlterConfigsError::Denied(kind) => denied(*kind),
         AlterConfigsError::DeadLetterTopicDenied(_) => denied(Kind::Topic),
         AlterConfigsError::SuperUsersOnly(_) => denied(Kind::Cluster),
@@ -266,7 +266,7 @@ pub fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
     match error {
         DeleteRecordsError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
         DeleteRecordsError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        DeleteRecordsError::KeptByPolicy => ErrorCode::PolicyViolation,
+        DeleteRecordsError::CompactOnly => ErrorCode::PolicyViolation,
         DeleteRecordsError::Unknown => ErrorCode::RequestTimedOut,
         DeleteRecordsError::Stopped(_) => ErrorCode::KafkaStorageError,
     }
@@ -293,9 +293,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn a_client_is_told_what_its_version_understands() {
+    fn error_codes_are_downgraded_for_old_versions() {
         use ErrorCode::*;
-        let told = [
+        let cases = [
             (
                 ApiKey::ListOffsets,
                 4,
@@ -324,9 +324,9 @@ mod tests {
             ),
             (ApiKey::ListOffsets, 1, KafkaStorageError, KafkaStorageError),
         ];
-        for (api, version, code, expected) in told {
+        for (api, version, code, expected) in cases {
             assert_eq!(
-                understood(api, version, code),
+                for_version(api, version, code),
                 expected,
                 "{api:?} {version}"
             );
@@ -340,12 +340,12 @@ mod tests {
             level: FeatureLevel::FIRST,
             older: BTreeMap::from([(2, FeatureLevel::FIRST)]),
         };
-        let told = [
+        let cases = [
             create_topic(&why().into()),
             alter_configs(&AlterConfigsError::Topic(why().into())),
             alter_configs(&AlterConfigsError::Broker(why().into())),
             alter_configs(&AlterConfigsError::Group(why().into())),
         ];
-        assert_eq!(told, [ErrorCode::UnsupportedVersion; 4]);
+        assert_eq!(cases, [ErrorCode::UnsupportedVersion; 4]);
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Not here: when the level rises by itself (`cluster`).
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{
     AboveLevel, Alteration, BUILD, Cluster, ClusterState, ConfigChange, FeatureLevel,
@@ -38,13 +38,13 @@ const KAFKA_FEATURES: [(&str, i16); 4] = [
 const LEVEL_0_SINCE: i16 = 4;
 
 /// The setting with which operators cap the level.
-const HELD_AT: &str = "logd.node.feature_level_max";
+const LEVEL_MAX_SETTING: &str = "logd.node.feature_level_max";
 
 /// From this version on there are no results for single features.
-const WITHOUT_RESULTS: i16 = 2;
+const NO_RESULTS_SINCE: i16 = 2;
 
 /// The longest that a response waits for the level to rise.
-const PATIENCE_MAX: Duration = Duration::from_secs(30);
+const RAISE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// Levels in the protocol's numbers.
 fn number(level: FeatureLevel) -> i16 {
@@ -92,7 +92,7 @@ pub(super) fn announce(view: &ClusterState, version: i16, response: &mut ApiVers
 
 pub(super) async fn update(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     if !services.may(&context, Operation::Alter, Resource::CLUSTER) {
@@ -102,12 +102,12 @@ pub(super) async fn update(
             error_message
         });
     }
-    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let request_timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let mut results = Vec::with_capacity(request.feature_updates.len());
-    for wanted in &request.feature_updates {
-        let done = match decide(&services.cluster.view(), wanted) {
+    for requested in &request.feature_updates {
+        let done = match validate_update(&services.cluster.view(), requested) {
             Ok(Some(level)) if !request.validate_only => {
-                let risen = rise(&services.cluster, level, patience).await;
+                let risen = raise_level(&services.cluster, level, request_timeout).await;
                 if risen.is_ok() {
                     context.audit_change(&format!("let the feature level rise to {level}"));
                 }
@@ -115,34 +115,37 @@ pub(super) async fn update(
             }
             decided => decided.map(drop),
         };
-        results.push((wanted.feature.clone(), done.err()));
+        results.push((requested.feature.clone(), done.err()));
     }
-    answer(context.version, results)
+    build_response(context.version, results)
 }
 
-type Refused = (ErrorCode, String);
+type ApiError = (ErrorCode, String);
 
 /// The level that the cluster is to rise to, if it is not there yet.
-fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<FeatureLevel>, Refused> {
+fn validate_update(
+    view: &ClusterState,
+    requested: &FeatureUpdateKey,
+) -> Result<Option<FeatureLevel>, ApiError> {
     let refused = |why: String| Err((ErrorCode::InvalidUpdateVersion, why));
     if let Some((name, finalized)) = KAFKA_FEATURES
         .into_iter()
-        .find(|(name, _)| **name == *wanted.feature)
+        .find(|(name, _)| **name == *requested.feature)
     {
-        return match wanted.max_version_level == finalized {
+        return match requested.max_version_level == finalized {
             true => Ok(None),
             false => refused(format!("{name} is always {finalized}")),
         };
     }
-    if *wanted.feature != *NAME {
-        let feature = wanted.feature.as_str();
+    if *requested.feature != *NAME {
+        let feature = requested.feature.as_str();
         return refused(format!(
             "there is no feature {feature:?} here, only {NAME}, which rises by itself"
         ));
     }
-    let level = u32::try_from(wanted.max_version_level).unwrap_or(0);
+    let level = u32::try_from(requested.max_version_level).unwrap_or(0);
     let (level, now) = (FeatureLevel::new(level), view.features);
-    if level < now || wanted.max_version_level < 1 {
+    if level < now || requested.max_version_level < 1 {
         return refused(format!(
             "the cluster is at level {now}, which cannot be lowered: older releases could not read the data \
              written since"
@@ -163,18 +166,25 @@ fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<Featu
 
 /// Raises the operators' cap to `level` and waits for the cluster to reach it. All brokers support
 /// the level, so only the cap can be holding it back.
-async fn rise(cluster: &Cluster, level: FeatureLevel, patience: Duration) -> Result<(), Refused> {
-    let held_at = (HELD_AT.to_owned(), ConfigChange::Set(level.to_string()));
+async fn raise_level(
+    cluster: &Cluster,
+    level: FeatureLevel,
+    request_timeout: Duration,
+) -> Result<(), ApiError> {
+    let level_max = (
+        LEVEL_MAX_SETTING.to_owned(),
+        ConfigChange::Set(level.to_string()),
+    );
     let alteration = Alteration {
         replace: false,
-        changes: BTreeMap::from([held_at]),
+        changes: BTreeMap::from([level_max]),
     };
     let failed = |why: String| (ErrorCode::FeatureUpdateFailed, why);
     let set = cluster.configs.alter_brokers(None, alteration, false).await;
     set.map_err(|error| failed(error.to_string()))?;
     let mut view = cluster.watch();
     let risen = view.wait_for(|state| state.features >= level);
-    match tokio::time::timeout(patience.min(PATIENCE_MAX), risen).await {
+    match tokio::time::timeout(request_timeout.min(RAISE_TIMEOUT_MAX), risen).await {
         Ok(Ok(_)) => Ok(()),
         _ => Err(failed(format!(
             "the level may rise to {level}, and has not yet"
@@ -182,15 +192,18 @@ async fn rise(cluster: &Cluster, level: FeatureLevel, patience: Duration) -> Res
     }
 }
 
-fn answer(version: i16, results: Vec<(StrBytes, Option<Refused>)>) -> UpdateFeaturesResponse {
-    let coded = |refused: Option<Refused>| match refused {
-        Some((code, why)) => (errors::told(code), Some(StrBytes::from(why))),
+fn build_response(
+    version: i16,
+    results: Vec<(StrBytes, Option<ApiError>)>,
+) -> UpdateFeaturesResponse {
+    let coded = |refused: Option<ApiError>| match refused {
+        Some((code, why)) => (errors::to_wire(code), Some(StrBytes::from(why))),
         None => (0, None),
     };
     // Clients of all versions check the top-level error first.
     let refused = results.iter().find_map(|(_, refused)| refused.clone());
     let (error_code, error_message) = coded(refused);
-    let single = results.into_iter().filter(|_| version < WITHOUT_RESULTS);
+    let single = results.into_iter().filter(|_| version < NO_RESULTS_SINCE);
     let single = single.map(|(feature, refused)| {
         let (error_code, error_message) = coded(refused);
         message!(UpdatableFeatureResult {
@@ -210,7 +223,7 @@ fn answer(version: i16, results: Vec<(StrBytes, Option<Refused>)>) -> UpdateFeat
 mod tests {
     use super::*;
 
-    fn wanted(feature: &str, level: i16) -> FeatureUpdateKey {
+    fn feature_update(feature: &str, level: i16) -> FeatureUpdateKey {
         message!(FeatureUpdateKey {
             feature: feature.to_owned().into(),
             max_version_level: level
@@ -221,7 +234,7 @@ mod tests {
     fn the_level_rises_and_never_falls_and_is_the_only_feature() {
         let mut view = ClusterState::default();
         view.features = FeatureLevel::new(3);
-        let decided = |level| decide(&view, &wanted(NAME, level));
+        let decided = |level| validate_update(&view, &feature_update(NAME, level));
         assert_eq!(decided(4), Ok(Some(FeatureLevel::new(4))));
         assert_eq!(decided(3), Ok(None));
         for level in [2, 0, -1] {
@@ -230,9 +243,12 @@ mod tests {
                 ErrorCode::InvalidUpdateVersion
             );
         }
-        assert_eq!(decide(&view, &wanted(TRANSACTION_VERSION, 2)), Ok(None));
-        assert!(decide(&view, &wanted(TRANSACTION_VERSION, 1)).is_err());
-        let (_, why) = decide(&view, &wanted("kraft.version", 1)).unwrap_err();
+        assert_eq!(
+            validate_update(&view, &feature_update(TRANSACTION_VERSION, 2)),
+            Ok(None)
+        );
+        assert!(validate_update(&view, &feature_update(TRANSACTION_VERSION, 1)).is_err());
+        let (_, why) = validate_update(&view, &feature_update("kraft.version", 1)).unwrap_err();
         assert!(why.contains("logd.level"), "{why}");
     }
 
@@ -251,18 +267,19 @@ mod tests {
         };
         let view = ClusterState::default();
         assert_eq!(announced(&view), [(30, 30); 2]);
-        let is_accepted = |level| decide(&view, &wanted(METADATA_VERSION, level)).is_ok();
+        let is_accepted =
+            |level| validate_update(&view, &feature_update(METADATA_VERSION, level)).is_ok();
         assert_eq!([29, 30, 31].map(is_accepted), [false, true, false]);
     }
 
     #[test]
-    fn a_refusal_is_told_at_the_top_in_every_version() {
+    fn an_error_is_reported_at_the_top_level_in_every_version() {
         let refused = (ErrorCode::InvalidUpdateVersion, "not so".to_owned());
         for version in 0..=2 {
             let results = vec![("a".into(), None), ("b".into(), Some(refused.clone()))];
-            let told = answer(version, results);
-            assert_eq!(told.error_code, ErrorCode::InvalidUpdateVersion.code());
-            let single: Vec<i16> = told.results.iter().map(|r| r.error_code).collect();
+            let response = build_response(version, results);
+            assert_eq!(response.error_code, ErrorCode::InvalidUpdateVersion.code());
+            let single: Vec<i16> = response.results.iter().map(|r| r.error_code).collect();
             let expected: &[i16] = if version < 2 { &[0, 95] } else { &[] };
             assert_eq!(single, expected, "version {version}");
         }

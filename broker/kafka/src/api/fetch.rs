@@ -15,7 +15,7 @@ pub use cache::CacheLimits;
 pub(super) use reader::{READ_COMMITTED, downloads_max, read_conditions};
 pub use sessions::{SessionCounts, Sessions};
 
-use super::{Context, Services, throttle};
+use super::{RequestContext, Services, throttle};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_base::metrics;
 use logd_proto::api::served::ApiKey;
@@ -23,7 +23,7 @@ use logd_proto::fetch::{FetchPartitionResponse, FetchRequest, FetchResponse};
 use logd_proto::{ErrorCode, Uuid};
 use logd_replication::partition::{PendingDownload, ReadyQueue, ServedBy};
 use reader::{FetchReader, ReadResults};
-use session::{Naming, PartitionResult, Topic, by_topic};
+use session::{PartitionResult, Topic, TopicNaming, by_topic};
 use sessions::{FetchContext, NO_SESSION};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// From this version on, topics are identified by ID (KIP-516).
-const BY_TOPIC_ID: i16 = 13;
+const TOPIC_IDS_SINCE: i16 = 13;
 
 /// Earlier versions have the field for a leader, but none for its address (KIP-951). kafka-python's consumer ends if it is
 /// sent to a broker that it does not know.
@@ -40,19 +40,19 @@ const LEADER_HINTS_SINCE: i16 = 16;
 /// A client may not keep a request parked for longer than this, whatever it asks for.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-pub async fn answer(
+pub async fn handle(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: FetchRequest,
 ) -> FetchResponse {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut parked = Duration::ZERO;
     let response = fetch_in_session(&services, &context, &request, &mut parked).await;
     let response = response.unwrap_or_else(|error| {
         metrics::error_answered(error);
         empty_response(error, NO_SESSION)
     });
-    metrics::request_answered(ApiKey::Fetch, begun.elapsed().saturating_sub(parked));
+    metrics::request_answered(ApiKey::Fetch, started.elapsed().saturating_sub(parked));
     response
 }
 
@@ -69,14 +69,14 @@ fn empty_response(error: ErrorCode, session_id: i32) -> FetchResponse {
 
 async fn fetch_in_session(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &FetchRequest,
     parked: &mut Duration,
 ) -> Result<FetchResponse, ErrorCode> {
-    let naming = if context.version >= BY_TOPIC_ID {
-        Naming::Ids
+    let naming = if context.version >= TOPIC_IDS_SINCE {
+        TopicNaming::Ids
     } else {
-        Naming::Names
+        TopicNaming::Names
     };
     let sessions = &services.fetch_sessions;
     let reader = FetchReader::new(services, context, request);
@@ -87,11 +87,11 @@ async fn fetch_in_session(
         reader.conditions(),
     )?;
     let results = read_or_wait(services, &reader, request.max_wait_ms, &mut fetch, parked).await?;
-    let wait = services.fetched(context, results.budget.record_bytes());
+    let wait = services.charge_fetch(context, results.budget.record_bytes());
     if !wait.is_zero() {
         // The session is unchanged, so the next response contains these records again.
         return Ok(FetchResponse {
-            throttle_time_ms: throttle::told(wait),
+            throttle_time_ms: throttle::to_throttle_ms(wait),
             ..empty_response(ErrorCode::None, fetch.session_id())
         });
     }
@@ -123,16 +123,16 @@ async fn read_or_wait(
     parked: &mut Duration,
 ) -> Result<ReadResults, ErrorCode> {
     let wait = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut results = reader
         .read_all(fetch, reader.empty_results(), &BTreeSet::new())
         .await;
     while !results.is_urgent && !fetch.has_no_partitions() {
         let awaits_bucket = results.budget.record_bytes() == 0 && !results.downloads.is_empty();
         let deadline = match awaits_bucket {
-            true => begun + wait.max(services.settings.snapshot().config.remote.fetch_max_wait),
+            true => started + wait.max(services.settings.snapshot().config.remote.fetch_max_wait),
             false if results.budget.is_satisfied() => break,
-            false => begun + wait,
+            false => started + wait,
         };
         let since = Instant::now();
         if since >= deadline {
@@ -173,12 +173,12 @@ async fn wait_for_change(
 
 fn respond(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     session_id: i32,
     mut partitions: Vec<PartitionResult>,
 ) -> FetchResponse {
     let mut node_endpoints = Vec::new();
-    let elsewhere = |result: &&mut PartitionResult| {
+    let needs_leader_hint = |result: &&mut PartitionResult| {
         context.version >= LEADER_HINTS_SINCE
             && matches!(
                 result.partition.error,
@@ -187,15 +187,15 @@ fn respond(
     };
     for PartitionResult {
         topic, partition, ..
-    } in partitions.iter_mut().filter(elsewhere)
+    } in partitions.iter_mut().filter(needs_leader_hint)
     {
         let named = match &*topic {
             Topic::Name(name) => (name.as_str(), &Uuid::ZERO),
             Topic::Id(id) => ("", id),
         };
-        let (index, ends) = (partition.partition, &mut node_endpoints);
+        let (index, endpoints) = (partition.partition, &mut node_endpoints);
         // A hint without a leader crashes librdkafka if another partition of the response has one.
-        partition.current_leader = services.redirect(context, named, index, ends);
+        partition.current_leader = services.leader_hint(context, named, index, endpoints);
         if context.quirks.ignores_hint_with_fenced_epoch && partition.current_leader.is_some() {
             partition.error = ErrorCode::NotLeaderOrFollower;
         }

@@ -1,7 +1,7 @@
 //! FindCoordinator: which broker owns a group, or a transactional id.
 
 use super::leaders::LeaderLookup;
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{Operation, Resource};
 use logd_coordinator::TopicInfo;
 use logd_proto::messages::find_coordinator_response::Coordinator;
@@ -11,28 +11,28 @@ use std::sync::Arc;
 use tokio::sync::OnceCell;
 
 /// From this version on, a request can have several keys (KIP-699).
-const SEVERAL: i16 = 4;
+const BATCHED_KEYS_SINCE: i16 = 4;
 
 /// Key types. Only Kafka's brokers ask for the third; members of share groups ask for their group.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE_GROUP: i8 = 2;
 
-pub async fn answer(
+pub async fn handle(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let keys = if context.version >= SEVERAL {
+    let keys = if context.version >= BATCHED_KEYS_SINCE {
         request.coordinator_keys
     } else {
         vec![request.key]
     };
     let (mut found, topic) = (Vec::with_capacity(keys.len()), OnceCell::new());
     for key in keys {
-        found.push(one(&services, &context, request.key_type, key, &topic).await);
+        found.push(find_one(&services, &context, request.key_type, key, &topic).await);
     }
-    if context.version >= SEVERAL {
+    if context.version >= BATCHED_KEYS_SINCE {
         return message!(FindCoordinatorResponse {
             coordinators: found
         });
@@ -47,9 +47,9 @@ pub async fn answer(
     })
 }
 
-async fn one(
+async fn find_one(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     key_type: i8,
     key: StrBytes,
     topic: &OnceCell<StateTopic>,
@@ -65,7 +65,7 @@ async fn one(
             key,
             node_id: -1,
             port: -1,
-            error_code: errors::told(code),
+            error_code: errors::to_wire(code),
             error_message: Some(why.into())
         }),
     }
@@ -73,7 +73,7 @@ async fn one(
 
 async fn locate(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     key_type: i8,
     key: &str,
     topic: &OnceCell<StateTopic>,
@@ -90,8 +90,8 @@ async fn locate(
         let why = format!("this needs {operation:?} on it, which you do not have");
         return Err((errors::denied(resource.kind), why));
     }
-    let looked_for = topic.get_or_init(|| state_topic(services, key_type));
-    let topic = looked_for.await.clone()?;
+    let lookup_result = topic.get_or_init(|| state_topic(services, key_type));
+    let topic = lookup_result.await.clone()?;
     let index = logd_proto::offsets_topic::partition_of(key, topic.partitions);
     let unavailable = || {
         (

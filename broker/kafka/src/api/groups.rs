@@ -11,13 +11,13 @@ pub(super) mod membership;
 pub(super) mod offsets;
 pub(super) mod overview;
 pub(super) mod removal;
-mod staged;
+mod txn_offsets;
 
-pub(super) use staged::{Refused, commit as stage, refused};
+pub(super) use txn_offsets::{TxnCommitError, commit as stage, error_response};
 
 use super::Services;
-use super::errors::told;
-use logd_groups::{Name, OFFSETS_TOPIC, Refusal};
+use super::errors::to_wire;
+use logd_groups::{GroupError, Name, OFFSETS_TOPIC};
 use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::partition::Partition;
 use std::future::Future;
@@ -32,72 +32,72 @@ impl Services {
 }
 
 /// Maps a group's errors to Kafka's codes.
-pub(super) fn code(refusal: Refusal) -> ErrorCode {
+pub(super) fn code(refusal: GroupError) -> ErrorCode {
     match refusal {
-        Refusal::InvalidGroupId => ErrorCode::InvalidGroupId,
-        Refusal::InvalidSessionTimeout => ErrorCode::InvalidSessionTimeout,
-        Refusal::UnknownMember => ErrorCode::UnknownMemberId,
-        Refusal::IllegalGeneration => ErrorCode::IllegalGeneration,
-        Refusal::RebalanceInProgress => ErrorCode::RebalanceInProgress,
-        Refusal::FencedInstance => ErrorCode::FencedInstanceId,
-        Refusal::InconsistentProtocol => ErrorCode::InconsistentGroupProtocol,
-        Refusal::GroupFull => ErrorCode::GroupMaxSizeReached,
-        Refusal::MetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
-        Refusal::CommitTooLarge => ErrorCode::InvalidCommitOffsetSize,
+        GroupError::InvalidGroupId => ErrorCode::InvalidGroupId,
+        GroupError::InvalidSessionTimeout => ErrorCode::InvalidSessionTimeout,
+        GroupError::UnknownMember => ErrorCode::UnknownMemberId,
+        GroupError::IllegalGeneration => ErrorCode::IllegalGeneration,
+        GroupError::RebalanceInProgress => ErrorCode::RebalanceInProgress,
+        GroupError::FencedInstance => ErrorCode::FencedInstanceId,
+        GroupError::InconsistentProtocol => ErrorCode::InconsistentGroupProtocol,
+        GroupError::GroupFull => ErrorCode::GroupMaxSizeReached,
+        GroupError::MetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
+        GroupError::CommitTooLarge => ErrorCode::InvalidCommitOffsetSize,
         // Kafka returns the same code when the group's record exceeds the topic's size limit.
-        Refusal::GroupTooLarge => ErrorCode::UnknownServerError,
-        Refusal::NonEmpty => ErrorCode::NonEmptyGroup,
-        Refusal::NotFound | Refusal::UpgradeRefused(_) => ErrorCode::GroupIdNotFound,
-        Refusal::Subscribed => ErrorCode::GroupSubscribedToTopic,
-        Refusal::NotAvailable => ErrorCode::CoordinatorNotAvailable,
-        Refusal::NotCoordinator => ErrorCode::NotCoordinator,
-        Refusal::Loading => ErrorCode::CoordinatorLoadInProgress,
-        Refusal::TransactionOver => ErrorCode::InvalidTxnState,
-        Refusal::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
-        Refusal::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
-        Refusal::UnreleasedInstance => ErrorCode::UnreleasedInstanceId,
-        Refusal::CommitVersionTooOld => ErrorCode::UnsupportedVersion,
-        Refusal::TopicDeleted => ErrorCode::UnknownTopicOrPartition,
-        Refusal::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        GroupError::GroupTooLarge => ErrorCode::UnknownServerError,
+        GroupError::NonEmpty => ErrorCode::NonEmptyGroup,
+        GroupError::NotFound | GroupError::UpgradeRefused(_) => ErrorCode::GroupIdNotFound,
+        GroupError::Subscribed => ErrorCode::GroupSubscribedToTopic,
+        GroupError::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+        GroupError::NotCoordinator => ErrorCode::NotCoordinator,
+        GroupError::Loading => ErrorCode::CoordinatorLoadInProgress,
+        GroupError::TransactionOver => ErrorCode::InvalidTxnState,
+        GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
+        GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
+        GroupError::UnreleasedInstance => ErrorCode::UnreleasedInstanceId,
+        GroupError::CommitVersionTooOld => ErrorCode::UnsupportedVersion,
+        GroupError::TopicDeleted => ErrorCode::UnknownTopicOrPartition,
+        GroupError::InvalidRequest(_) => ErrorCode::InvalidRequest,
     }
 }
 
 /// The wire error code of a result.
-fn verdict(outcome: Result<(), Refusal>) -> i16 {
-    told(outcome.map_or_else(code, |()| ErrorCode::None))
+fn result_code(outcome: Result<(), GroupError>) -> i16 {
+    to_wire(outcome.map_or_else(code, |()| ErrorCode::None))
 }
 
 /// Waits for the group's reply, unless the submission failed.
-async fn outcome<T>(
-    submitted: Result<logd_groups::Answer<Result<T, Refusal>>, Refusal>,
-) -> Result<T, Refusal> {
+async fn await_reply<T>(
+    submitted: Result<logd_groups::PendingReply<Result<T, GroupError>>, GroupError>,
+) -> Result<T, GroupError> {
     submitted?.wait().await?
 }
 
 /// Like [`await_reply`], for a request that may have been rejected before it reached the group.
-async fn settled<T>(
-    submitted: Result<logd_groups::Answer<Result<T, Refusal>>, ErrorCode>,
+async fn await_reply_or_code<T>(
+    submitted: Result<logd_groups::PendingReply<Result<T, GroupError>>, ErrorCode>,
 ) -> Result<T, ErrorCode> {
-    outcome(Ok(submitted?)).await.map_err(code)
+    await_reply(Ok(submitted?)).await.map_err(code)
 }
 
 /// Waits for the reply. If the broker stops first, tells the client to find its coordinator again,
 /// because a reply that depends on other members could take minutes.
 async fn unless_stopped<T>(
-    answer: impl Future<Output = Result<T, Refusal>>,
+    reply: impl Future<Output = Result<T, GroupError>>,
     stop: impl Future<Output = ()>,
-) -> Result<T, Refusal> {
+) -> Result<T, GroupError> {
     tokio::select! {
         biased;
-        answered = answer => answered,
-        () = stop => Err(Refusal::NotCoordinator),
+        result = reply => result,
+        () = stop => Err(GroupError::NotCoordinator),
     }
 }
 
 /// Membership needs a group ID. Offset requests may have an empty one, for very old clients.
-fn named(group: &StrBytes) -> Result<&str, Refusal> {
+fn require_group_id(group: &StrBytes) -> Result<&str, GroupError> {
     if group.is_empty() {
-        Err(Refusal::InvalidGroupId)
+        Err(GroupError::InvalidGroupId)
     } else {
         Ok(group.as_str())
     }
@@ -113,6 +113,6 @@ fn instance(text: Option<&StrBytes>) -> Option<Name> {
     text.filter(|text| !text.is_empty()).map(name)
 }
 
-fn wire(name: &Name) -> StrBytes {
+fn to_wire_name(name: &Name) -> StrBytes {
     StrBytes::from(&**name)
 }

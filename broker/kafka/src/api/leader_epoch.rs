@@ -1,7 +1,7 @@
 //! OffsetForLeaderEpoch: where an epoch ends, so that a client can tell whether its position was cut off.
 
 use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_cluster::Topic;
 use logd_proto::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use logd_proto::messages::offset_for_leader_epoch_response::{
@@ -17,9 +17,9 @@ use tokio::time::{Instant, timeout_at};
 /// How long a request waits for the epochs of tiered partitions. Their downloads go on, for the client's retry.
 const BUCKET_WAIT: Duration = Duration::from_secs(2);
 
-pub async fn answer(
+pub async fn handle(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut resolver = TopicResolver::new(&services, &context, TopicAccess::OffsetForLeaderEpoch);
@@ -32,12 +32,12 @@ pub async fn answer(
             services.begin_confirmations(known, topic.partitions.iter().map(|p| p.partition));
         }
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for wanted in &topic.partitions {
+        for requested in &topic.partitions {
             let found = match resolved {
-                Ok(topic) => find(&services, topic, wanted, deadline, &wait).await,
+                Ok(topic) => find(&services, topic, requested, deadline, &wait).await,
                 Err(code) => Err(code),
             };
-            partitions.push(answered(wanted.partition, found));
+            partitions.push(encode_result(requested.partition, found));
         }
         topics.push(message!(OffsetForLeaderTopicResult {
             topic: topic.topic.clone(),
@@ -51,17 +51,17 @@ pub async fn answer(
 async fn find(
     services: &Services,
     topic: &Topic,
-    wanted: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
     deadline: Instant,
     wait: &LeaderWait,
 ) -> Result<(i32, i64), ErrorCode> {
-    let partition = services.partition_of(topic, wanted.partition)?;
+    let partition = services.partition_of(topic, requested.partition)?;
     let current = partition
         .reader()
-        .check_epoch(wanted.current_leader_epoch, wait)
+        .check_epoch(requested.current_leader_epoch, wait)
         .await;
     current.map_err(|error| errors::read(&error))?;
-    let end = partition.reader().epoch_end(wanted.leader_epoch);
+    let end = partition.reader().epoch_end(requested.leader_epoch);
     let end = timeout_at(deadline, end)
         .await
         .map_err(|_| ErrorCode::KafkaStorageError)?;
@@ -69,13 +69,13 @@ async fn find(
     Ok((end.epoch, end.end_offset))
 }
 
-fn answered(partition: i32, found: Result<(i32, i64), ErrorCode>) -> EpochEndOffset {
+fn encode_result(partition: i32, found: Result<(i32, i64), ErrorCode>) -> EpochEndOffset {
     let (code, epoch, end_offset) = match found {
         Ok((epoch, end_offset)) => (ErrorCode::None, epoch, end_offset),
         Err(code) => (code, -1, -1),
     };
     message!(EpochEndOffset {
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         partition,
         leader_epoch: epoch,
         end_offset

@@ -2,7 +2,7 @@
 
 use super::fetch::READ_COMMITTED;
 use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use logd_proto::messages::list_offsets_request::ListOffsetsPartition;
@@ -44,18 +44,18 @@ const CONCURRENT_LOOKUPS: usize = 8;
 
 const BUCKET_WAIT_MAX: Duration = Duration::from_secs(300);
 
-const NOTHING: TimeOffset = TimeOffset {
+const NO_OFFSET: TimeOffset = TimeOffset {
     offset: -1,
     timestamp: -1,
     leader_epoch: -1,
 };
 
-pub async fn answer(
+pub async fn handle(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let twice = match context.version {
+    let duplicates = match context.version {
         0 => HashSet::new(),
         _ => repeated_partitions(&request),
     };
@@ -69,29 +69,31 @@ pub async fn answer(
         let replicas = resolver
             .resolve(&view, TopicRef::Name(&topic.name))
             .map(|resolved| services.partitions_of(resolved));
-        for wanted in &topic.partitions {
+        for requested in &topic.partitions {
             let partition = match &replicas {
                 Err(code @ ErrorCode::TopicAuthorizationFailed) => Err(*code),
-                _ if twice.contains(&(topic.name.as_str(), wanted.partition_index)) => {
+                _ if duplicates.contains(&(topic.name.as_str(), requested.partition_index)) => {
                     Err(ErrorCode::InvalidRequest)
                 }
                 Err(code) => Err(*code),
-                Ok(replicas) => replicas.get(wanted.partition_index),
+                Ok(replicas) => replicas.get(requested.partition_index),
             };
             found.push(partition.map(|partition| {
-                end_at_once(partition, wanted, committed_only, &leases).unwrap_or_else(|| {
-                    slow.push((found.len(), partition.clone(), wanted));
-                    NOTHING
-                })
+                end_if_confirmed(partition, requested, committed_only, &leases).unwrap_or_else(
+                    || {
+                        slow.push((found.len(), partition.clone(), requested));
+                        NO_OFFSET
+                    },
+                )
             }));
         }
     }
     // Check concurrently, because each check may wait for a majority.
     let leader_wait = LeaderWait::default();
-    let checks = slow.iter().map(|(_, partition, wanted)| {
-        check_led(partition, wanted.current_leader_epoch, &leader_wait)
+    let checks = slow.iter().map(|(_, partition, requested)| {
+        check_leadership(partition, requested.current_leader_epoch, &leader_wait)
     });
-    let led = join_all(checks.collect::<Vec<_>>()).await;
+    let leader_check = join_all(checks.collect::<Vec<_>>()).await;
     // KIP-1075: the client's timeout, if it sends one.
     let wait = match u64::try_from(request.timeout_ms) {
         Ok(ms @ 1..) => Duration::from_millis(ms),
@@ -106,14 +108,14 @@ pub async fn answer(
     };
     let (deadline, context) = (Instant::now() + wait.min(BUCKET_WAIT_MAX), &context);
     let mut lookups = Vec::with_capacity(slow.len());
-    for ((position, partition, wanted), led) in slow.into_iter().zip(led) {
+    for ((position, partition, requested), leader_check) in slow.into_iter().zip(leader_check) {
         lookups.push(async move {
             let found = async {
-                led?;
+                leader_check?;
                 let found = Box::pin(look_up(
                     &partition,
                     context,
-                    wanted,
+                    requested,
                     committed_only,
                     deadline,
                 ));
@@ -130,9 +132,9 @@ pub async fn answer(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for (wanted, found) in topic.partitions.iter().zip(&mut found) {
-            let found = found.map_err(|e| errors::understood(context.api, context.version, e));
-            partitions.push(respond(wanted.partition_index, found, context.version));
+        for (requested, found) in topic.partitions.iter().zip(&mut found) {
+            let found = found.map_err(|e| errors::for_version(context.api, context.version, e));
+            partitions.push(respond(requested.partition_index, found, context.version));
         }
         topics.push(message!(ListOffsetsTopicResponse {
             name: topic.name.clone(),
@@ -160,18 +162,18 @@ fn repeated_partitions(request: &ListOffsetsRequest) -> HashSet<(&str, i32)> {
 
 /// The fast path: the end offset of a partition whose leadership is already confirmed. `None` for
 /// any other request.
-fn end_at_once(
+fn end_if_confirmed(
     partition: &Partition,
-    wanted: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     committed_only: bool,
     leases: &LeaseSnapshot,
 ) -> Option<TimeOffset> {
-    if wanted.timestamp != LATEST {
+    if requested.timestamp != LATEST {
         return None;
     }
     let (leader_epoch, known) = (
         partition.lease().confirmed_epoch_at(leases)?,
-        wanted.current_leader_epoch,
+        requested.current_leader_epoch,
     );
     let end = end_of(partition, committed_only, leader_epoch);
     (known < 0 || known == leader_epoch).then(|| without_mirrored_epoch(partition, end))
@@ -201,11 +203,11 @@ fn respond(
 ) -> ListOffsetsPartitionResponse {
     let (code, at) = match found {
         Ok(at) => (ErrorCode::None, at),
-        Err(code) => (code, NOTHING),
+        Err(code) => (code, NO_OFFSET),
     };
     message!(ListOffsetsPartitionResponse {
         partition_index,
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         timestamp: at.timestamp,
         offset: at.offset,
         leader_epoch: if version >= LEADER_EPOCH_SINCE {
@@ -217,11 +219,15 @@ fn respond(
 }
 
 /// Checks that this broker leads the partition in the epoch that the client knows.
-async fn check_led(partition: &Partition, epoch: i32, wait: &LeaderWait) -> Result<(), ErrorCode> {
+async fn check_leadership(
+    partition: &Partition,
+    epoch: i32,
+    wait: &LeaderWait,
+) -> Result<(), ErrorCode> {
     match partition.reader().check_epoch(epoch, wait).await {
         Ok(()) => Ok(()),
         // A new leader does not know yet what is committed. This code makes the client retry here.
-        Err(ReadError::NotLeader { .. }) if partition.outlook().leads => {
+        Err(ReadError::NotLeader { .. }) if partition.election_state().leads => {
             Err(ErrorCode::OffsetNotAvailable)
         }
         Err(other) => Err(errors::read(&other)),
@@ -230,8 +236,8 @@ async fn check_led(partition: &Partition, epoch: i32, wait: &LeaderWait) -> Resu
 
 async fn look_up(
     partition: &Partition,
-    context: &Context,
-    wanted: &ListOffsetsPartition,
+    context: &RequestContext,
+    requested: &ListOffsetsPartition,
     committed_only: bool,
     bucket_deadline: Instant,
 ) -> Result<TimeOffset, ErrorCode> {
@@ -245,7 +251,7 @@ async fn look_up(
             Err(ErrorCode::UnsupportedVersion)
         }
     };
-    let query = match wanted.timestamp {
+    let query = match requested.timestamp {
         LATEST => return Ok(end_of(partition, committed_only, leader_epoch)),
         EARLIEST => return Ok(with_epoch(partition, offsets.log_start)),
         EARLIEST_LOCAL => {
@@ -255,7 +261,7 @@ async fn look_up(
         }
         LATEST_TIERED => {
             return since(LATEST_TIERED_SINCE)
-                .map(|()| latest_tiered(partition).unwrap_or(NOTHING));
+                .map(|()| latest_tiered(partition).unwrap_or(NO_OFFSET));
         }
         EARLIEST_PENDING_UPLOAD => {
             since(EARLIEST_PENDING_UPLOAD_SINCE)?;
@@ -281,7 +287,7 @@ async fn look_up(
     Ok(found.unwrap_or_else(|| match context.version {
         // Version 0 asks where the log was at that time, and its clients take a missing offset for an error.
         0 => end_of(partition, committed_only, leader_epoch),
-        _ => NOTHING,
+        _ => NO_OFFSET,
     }))
 }
 
@@ -291,7 +297,7 @@ fn with_epoch(partition: &Partition, offset: i64) -> TimeOffset {
     TimeOffset {
         offset,
         leader_epoch: partition.tier().epoch_at(offset).unwrap_or(-1),
-        ..NOTHING
+        ..NO_OFFSET
     }
 }
 
@@ -303,13 +309,13 @@ fn latest_tiered(partition: &Partition) -> Option<TimeOffset> {
     Some(TimeOffset {
         offset: manifest.remote.end - 1,
         leader_epoch: manifest.last_epoch?,
-        ..NOTHING
+        ..NO_OFFSET
     })
 }
 
 fn earliest_pending_upload(partition: &Partition) -> TimeOffset {
     if !partition.config().remote().is_tiered {
-        return NOTHING;
+        return NO_OFFSET;
     }
     let uploaded = partition.tier().manifest().unwrap_or_default().remote.end;
     with_epoch(partition, uploaded.max(partition.offsets().log_start))

@@ -1,6 +1,6 @@
 //! DescribeLogDirs and AlterReplicaLogDirs, for a broker with one log directory.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{Operation, Resource};
 use logd_proto::collect::CollectBTree;
 use logd_proto::messages::alter_replica_log_dirs_response::{
@@ -19,22 +19,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, absolute};
 
 /// From this version on, the response has a top-level error code.
-const SAYS_DENIED: i16 = 3;
+const TOP_LEVEL_ERROR_SINCE: i16 = 3;
 
 /// From this version on, the response has the disk's total and usable bytes.
-const SAYS_SPACE: i16 = 4;
+const DISK_SPACE_SINCE: i16 = 4;
 
 /// Not known, or not asked for.
 const UNKNOWN: i64 = -1;
 
 pub fn describe(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     if !services.may(context, Operation::Describe, Resource::CLUSTER) {
         let (error_code, _) = errors::denied_on_cluster(Operation::Describe);
-        return match context.version >= SAYS_DENIED {
+        return match context.version >= TOP_LEVEL_ERROR_SINCE {
             true => message!(DescribeLogDirsResponse { error_code }),
             false => DescribeLogDirsResponse::default(),
         };
@@ -45,13 +45,13 @@ pub fn describe(
         None => ErrorCode::None,
         Some(_) => ErrorCode::KafkaStorageError,
     };
-    let says_space = context.version >= SAYS_SPACE;
-    let bytes = |bytes: u64| match says_space {
+    let reports_space = context.version >= DISK_SPACE_SINCE;
+    let bytes = |bytes: u64| match reports_space {
         true => i64::try_from(bytes).unwrap_or(i64::MAX),
         false => UNKNOWN,
     };
     let dir = message!(DescribeLogDirsResult {
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         log_dir: services.identity.log_dir.as_str().into(),
         topics: topics(services, request),
         total_bytes: bytes(space.total_bytes),
@@ -62,7 +62,7 @@ pub fn describe(
 
 /// The partitions of the request that this broker has; others are left out.
 fn topics(services: &Services, request: DescribeLogDirsRequest) -> Vec<DescribeLogDirsTopic> {
-    let wanted = request.topics.map(|topics| {
+    let requested = request.topics.map(|topics| {
         let each = topics.into_iter().flat_map(|t| {
             let topic = t.topic.to_string();
             t.partitions
@@ -71,35 +71,35 @@ fn topics(services: &Services, request: DescribeLogDirsRequest) -> Vec<DescribeL
         });
         each.collect_btree::<BTreeSet<(String, i32)>>()
     });
-    let is_wanted = |p: &Partition| {
-        let wanted = wanted.as_ref();
-        wanted.is_none_or(|w| w.contains(&(p.topic().to_owned(), p.index())))
+    let is_requested = |p: &Partition| {
+        let requested = requested.as_ref();
+        requested.is_none_or(|w| w.contains(&(p.topic().to_owned(), p.index())))
     };
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for partition in services.partitions.all() {
-        if is_wanted(&partition) {
+        if is_requested(&partition) {
             let size = i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX);
-            let row = message!(DescribeLogDirsPartition {
+            let entry = message!(DescribeLogDirsPartition {
                 partition_index: partition.index(),
                 partition_size: size,
             });
             let topic = partition.topic().to_owned();
-            topics.entry(topic).or_default().push(row);
+            topics.entry(topic).or_default().push(entry);
         }
     }
-    let rows = topics.into_iter().map(|(name, partitions)| {
+    let entries = topics.into_iter().map(|(name, partitions)| {
         message!(DescribeLogDirsTopic {
             name: name.into(),
             partitions
         })
     });
-    rows.collect()
+    entries.collect()
 }
 
 /// Moves nothing: a replica is either in the requested directory already, or there is no such directory.
 pub fn alter(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     let allowed = services.may(context, Operation::Alter, Resource::CLUSTER);
@@ -129,7 +129,7 @@ pub fn alter(
         let partitions = codes.into_iter().map(|(partition_index, code)| {
             message!(AlterReplicaLogDirPartitionResult {
                 partition_index,
-                error_code: errors::told(code)
+                error_code: errors::to_wire(code)
             })
         });
         message!(AlterReplicaLogDirTopicResult {

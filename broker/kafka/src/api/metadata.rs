@@ -2,7 +2,7 @@
 
 use super::leader_probe::probe_leaders;
 use super::leaders::LeaderLookup;
-use super::{Context, Services, errors, operations};
+use super::{RequestContext, Services, errors, operations};
 use futures_util::future::join;
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{Claim, ClusterState, CreateTopicError, NewTopic, Topic};
@@ -37,9 +37,9 @@ const SERVE_DEADLINE: Duration = Duration::from_secs(4);
 /// Other clients must not be told: sarama keeps the list for minutes, and asks every listed broker for its groups.
 const LOST_BROKER_LISTED_FOR: Duration = Duration::from_secs(5);
 
-pub async fn answer(
+pub async fn handle(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
     let all = match &request.topics {
@@ -80,24 +80,24 @@ pub async fn answer(
         });
         topics.extend(shown.map(|t| describe(&lookup, t)));
     } else {
-        let mut answered = HashSet::new();
-        for wanted in request.topics.iter().flatten() {
-            let named = Named::by(wanted, context.version);
+        let mut seen = HashSet::new();
+        for entry in request.topics.iter().flatten() {
+            let named = RequestedTopic::parse(entry, context.version);
             // Describe each topic once, even if the request repeats it.
-            if answered.insert(named.clone()) {
+            if seen.insert(named.clone()) {
                 let allow_create = request.allow_auto_topic_creation;
-                match one(&lookup, &context, named, allow_create, is_hidden) {
-                    Found::Answer(topic) => topics.push(topic),
-                    Found::Missing(name) => missing.push(name),
+                match look_up_topic(&lookup, &context, named, allow_create, is_hidden) {
+                    TopicLookupResult::Described(topic) => topics.push(topic),
+                    TopicLookupResult::Missing(name) => missing.push(name),
                 }
             }
         }
     }
-    let mut away = lookup.unreachable;
-    if context.quirks.detaches_from_unlisted_leader && !all && !away.is_empty() {
+    let mut unreachable = lookup.unreachable;
+    if context.quirks.detaches_from_unlisted_leader && !all && !unreachable.is_empty() {
         let liveness = &services.cluster.liveness;
         let lost = liveness.recently_disconnected(LOST_BROKER_LISTED_FOR);
-        away.retain(|node| !(lost.contains(node) && has_replica(&topics, *node)));
+        unreachable.retain(|node| !(lost.contains(node) && has_replica(&topics, *node)));
     }
     if !missing.is_empty() {
         let mut new = Vec::new();
@@ -113,14 +113,18 @@ pub async fn answer(
         }
         topics.extend(create(&services, &context, new).await);
     }
-    let asked = request.include_topic_authorized_operations;
+    let include_operations = request.include_topic_authorized_operations;
     for topic in topics.iter_mut().filter(|topic| topic.error_code == 0) {
         let name = topic.name.clone().unwrap_or_default();
-        topic.topic_authorized_operations =
-            operations::told(&services, &context, asked, Resource::topic(&name));
+        topic.topic_authorized_operations = operations::authorized(
+            &services,
+            &context,
+            include_operations,
+            Resource::topic(&name),
+        );
     }
     let state = services.cluster.view();
-    let brokers = told_of(brokers(&state, &context.listener), &away, &topics);
+    let brokers = omit_unreachable(brokers(&state, &context.listener), &unreachable, &topics);
     if context.version == 0 {
         let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         partitions.for_each(omit_offline_replicas);
@@ -132,7 +136,7 @@ pub async fn answer(
         cluster_id: Some(services.cluster.cluster_id().into()),
         controller_id,
         topics,
-        cluster_authorized_operations: operations::told_of_cluster(
+        cluster_authorized_operations: operations::authorized_on_cluster(
             &services,
             &context,
             request.include_cluster_authorized_operations,
@@ -142,21 +146,23 @@ pub async fn answer(
 
 fn named_topics<'a>(
     view: &'a ClusterState,
-    context: &Context,
+    context: &RequestContext,
     request: &MetadataRequest,
 ) -> impl Iterator<Item = &'a Arc<Topic>> {
     let topics = request.topics.iter().flatten();
-    topics.filter_map(|topic| match Named::by(topic, context.version) {
-        Named::Id(id) => view.topic_by_id(&id),
-        Named::Name(name) => view.topic(&name),
-        Named::Badly(..) => None,
-    })
+    topics.filter_map(
+        |topic| match RequestedTopic::parse(topic, context.version) {
+            RequestedTopic::Id(id) => view.topic_by_id(&id),
+            RequestedTopic::Name(name) => view.topic(&name),
+            RequestedTopic::Invalid(..) => None,
+        },
+    )
 }
 
 /// Those of `topics` that lack a first leader, and that the client may describe.
 pub(super) fn new_topics<'a>(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     topics: impl Iterator<Item = &'a Arc<Topic>>,
 ) -> Vec<&'a Topic> {
     let new = topics.filter(|t| services.cluster.leadership.lacks_first_leader(t));
@@ -168,7 +174,7 @@ pub(super) fn new_topics<'a>(
 /// The topics that the request names and may describe. A request for all topics names none, so it waits for no failover.
 fn requested_topic_ids(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &MetadataRequest,
 ) -> Vec<Uuid> {
     let view = services.cluster.view();
@@ -189,7 +195,7 @@ fn omit_offline_replicas(partition: &mut MetadataResponsePartition) {
     let (offline, leader) = (&partition.offline_replicas, partition.leader_id);
     let is_listed = |node: &i32| *node == leader || !offline.contains(node);
     if partition.error_code == 0 && !partition.replica_nodes.iter().all(is_listed) {
-        partition.error_code = errors::told(ErrorCode::ReplicaNotAvailable);
+        partition.error_code = errors::to_wire(ErrorCode::ReplicaNotAvailable);
     }
     partition.replica_nodes.retain(is_listed);
     partition.isr_nodes.retain(is_listed);
@@ -207,15 +213,17 @@ pub fn listed_controller(
         return controller;
     }
     let listed = brokers.iter().map(|b| b.node_id);
-    let stand_in = listed.min_by_key(|node| !cluster.liveness.is_alive(*node));
-    stand_in.unwrap_or(-1)
+    let substitute = listed.min_by_key(|node| !cluster.liveness.is_alive(*node));
+    substitute.unwrap_or(-1)
 }
 
 /// Brokers with their addresses on this listener. A broker without it is left out, as in Kafka.
 /// So are witnesses, like Kafka's controller-only nodes: tools would assign replicas to them.
 pub fn brokers(state: &ClusterState, listener: &str) -> Vec<MetadataResponseBroker> {
-    let reach = |b| super::addresses::advertised(b, listener);
-    let brokers = state.data_brokers().filter_map(|b| Some((b, reach(b)?)));
+    let address_of = |b| super::addresses::advertised(b, listener);
+    let brokers = state
+        .data_brokers()
+        .filter_map(|b| Some((b, address_of(b)?)));
     brokers
         .map(|(b, (host, port))| {
             message!(MetadataResponseBroker {
@@ -230,90 +238,90 @@ pub fn brokers(state: &ClusterState, listener: &str) -> Vec<MetadataResponseBrok
 
 /// Omits unreachable brokers, except those that this response names as leaders: a client needs the
 /// address of every leader in the response.
-fn told_of(
+fn omit_unreachable(
     mut brokers: Vec<MetadataResponseBroker>,
-    away: &BTreeSet<i32>,
+    unreachable: &BTreeSet<i32>,
     topics: &[MetadataResponseTopic],
 ) -> Vec<MetadataResponseBroker> {
-    if !away.is_empty() {
+    if !unreachable.is_empty() {
         let partitions = topics.iter().flat_map(|t| &t.partitions);
         let leaders: BTreeSet<i32> = partitions.map(|p| p.leader_id).collect_btree();
-        brokers.retain(|b| !away.contains(&b.node_id) || leaders.contains(&b.node_id));
+        brokers.retain(|b| !unreachable.contains(&b.node_id) || leaders.contains(&b.node_id));
     }
     brokers
 }
 
 /// How a request identifies a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Named {
+enum RequestedTopic {
     Id(Uuid),
     Name(StrBytes),
     /// It has neither a name nor an ID, or has an ID in a version that does not support IDs.
-    Badly(Option<StrBytes>, Uuid),
+    Invalid(Option<StrBytes>, Uuid),
 }
 
-impl Named {
+impl RequestedTopic {
     /// If there is an id, the name does not matter: Java's client sends an empty one, others none.
-    fn by(wanted: &MetadataRequestTopic, version: i16) -> Self {
-        match (&wanted.name, wanted.topic_id) {
+    fn parse(entry: &MetadataRequestTopic, version: i16) -> Self {
+        match (&entry.name, entry.topic_id) {
             (Some(name), Uuid::ZERO) => Self::Name(name.clone()),
             (_, id) if version >= TOPIC_IDS_SINCE && id != Uuid::ZERO => Self::Id(id),
             // In versions without IDs, the response needs a name.
             (name, id) if version < TOPIC_IDS_SINCE => {
-                Self::Badly(Some(name.clone().unwrap_or_default()), id)
+                Self::Invalid(Some(name.clone().unwrap_or_default()), id)
             }
-            (name, id) => Self::Badly(name.clone(), id),
+            (name, id) => Self::Invalid(name.clone(), id),
         }
     }
 }
 
 /// The result of looking up a requested topic.
-enum Found {
-    Answer(MetadataResponseTopic),
+enum TopicLookupResult {
+    Described(MetadataResponseTopic),
     /// The topic must be created automatically.
     Missing(StrBytes),
 }
 
-fn one(
+fn look_up_topic(
     lookup: &LeaderLookup<'_>,
-    context: &Context,
-    named: Named,
+    context: &RequestContext,
+    named: RequestedTopic,
     allow_create: bool,
     is_hidden: impl Fn(&Topic) -> bool,
-) -> Found {
+) -> TopicLookupResult {
     let services = lookup.services;
     let name = match named {
-        Named::Id(id) => return Found::Answer(by_id(lookup, context, id)),
-        Named::Badly(name, id) => {
-            return Found::Answer(failed(name, id, ErrorCode::InvalidRequest));
+        RequestedTopic::Id(id) => return TopicLookupResult::Described(by_id(lookup, context, id)),
+        RequestedTopic::Invalid(name, id) => {
+            return TopicLookupResult::Described(failed(name, id, ErrorCode::InvalidRequest));
         }
-        Named::Name(name) => name,
+        RequestedTopic::Name(name) => name,
     };
-    let refused = |name, code| Found::Answer(failed(Some(name), Uuid::ZERO, code));
+    let refused = |name, code| TopicLookupResult::Described(failed(Some(name), Uuid::ZERO, code));
     if !services.may(context, Operation::Describe, Resource::topic(&name)) {
         return refused(name, ErrorCode::TopicAuthorizationFailed);
     }
     if let Some(topic) = lookup.view.topic(&name) {
         return match is_hidden(topic) {
             true => refused(name, ErrorCode::UnknownTopicOrPartition),
-            false => Found::Answer(describe(lookup, topic)),
+            false => TopicLookupResult::Described(describe(lookup, topic)),
         };
     }
     let auto_create = allow_create && services.settings.snapshot().config.topics.auto_create;
     if !auto_create {
-        let code = if is_legal(&name) {
+        let code = if is_legal_topic_name(&name) {
             ErrorCode::UnknownTopicOrPartition
         } else {
             ErrorCode::InvalidTopic
         };
         return refused(name, code);
     }
-    let enough = [Resource::CLUSTER, Resource::topic(&name)].map(|r| (Operation::Create, r));
-    match services.may_by_any(context, &enough) {
+    let any_of = [Resource::CLUSTER, Resource::topic(&name)].map(|r| (Operation::Create, r));
+    match services.may_by_any(context, &any_of) {
         true if services.pending_topics.lock().contains(name.as_str()) => {
             refused(name, ErrorCode::LeaderNotAvailable)
         }
-        true => Found::Missing(name),
+        true => TopicLookupResult::Missing(name),
         false => refused(name, ErrorCode::TopicAuthorizationFailed),
     }
 }
@@ -321,7 +329,7 @@ fn one(
 /// Creates the topics together and describes them. Those that take too long get a retriable error.
 async fn create(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     names: Vec<StrBytes>,
 ) -> Vec<MetadataResponseTopic> {
     let new = |name: &StrBytes| match services.readable_spec(name) {
@@ -333,12 +341,13 @@ async fn create(
         },
     };
     let admit = |partitions| services.mutation_quota(context).admit(partitions);
-    let wanted = names.iter().map(new).collect();
-    let creating =
-        services
-            .cluster
-            .topics
-            .create_topics_within(&admit, wanted, false, SERVE_DEADLINE);
+    let new_topics_requested = names.iter().map(new).collect();
+    let creating = services.cluster.topics.create_topics_within(
+        &admit,
+        new_topics_requested,
+        false,
+        SERVE_DEADLINE,
+    );
     // Without a controller, creation would take longer than any client waits.
     let created = tokio::time::timeout(AUTO_CREATE_DEADLINE, creating).await;
     let created = created.unwrap_or_default();
@@ -356,7 +365,7 @@ async fn create(
         .await;
     let mut created = created.into_iter();
     let lookup = LeaderLookup::new(services);
-    let answer = |name: StrBytes| {
+    let encode = |name: StrBytes| {
         let code = match created.next() {
             // If two clients create the topic at once, the loser gets the winner's topic.
             Some(Ok(_) | Err(CreateTopicError::Exists(_))) => match lookup.view.topic(&name) {
@@ -374,15 +383,15 @@ async fn create(
         };
         failed(Some(name), Uuid::ZERO, code)
     };
-    names.into_iter().map(answer).collect()
+    names.into_iter().map(encode).collect()
 }
 
-pub(super) fn is_legal(name: &str) -> bool {
+pub(super) fn is_legal_topic_name(name: &str) -> bool {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     !name.is_empty() && name.len() <= 249 && name != "." && name != ".." && name.chars().all(legal)
 }
 
-fn by_id(lookup: &LeaderLookup<'_>, context: &Context, id: Uuid) -> MetadataResponseTopic {
+fn by_id(lookup: &LeaderLookup<'_>, context: &RequestContext, id: Uuid) -> MetadataResponseTopic {
     let services = lookup.services;
     let Some(topic) = lookup.view.topic_by_id(&id) else {
         return failed(None, id, ErrorCode::UnknownTopicId);
@@ -395,7 +404,7 @@ fn by_id(lookup: &LeaderLookup<'_>, context: &Context, id: Uuid) -> MetadataResp
 
 fn failed(name: Option<StrBytes>, topic_id: Uuid, code: ErrorCode) -> MetadataResponseTopic {
     message!(MetadataResponseTopic {
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         name,
         topic_id,
         topic_authorized_operations: operations::UNKNOWN
@@ -441,7 +450,7 @@ pub(super) fn partition(
         ErrorCode::LeaderNotAvailable
     };
     message!(MetadataResponsePartition {
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         partition_index: index,
         leader_id: leader.unwrap_or(-1),
         leader_epoch,
@@ -495,7 +504,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn trap_33_clients_are_told_the_addresses_of_the_listener_they_came_by() {
+    fn clients_get_the_addresses_of_their_listener() {
         let listener = |name: &str, host: &str, port| (name.to_owned(), (host.to_owned(), port));
         let mut state = ClusterState::default();
         for (id, listeners) in [
@@ -529,21 +538,24 @@ mod tests {
     fn a_topic_is_meant_by_its_id_whatever_its_name_says() {
         let by = |name: Option<&str>, topic_id, version| {
             let name = name.map(StrBytes::from);
-            Named::by(&message!(MetadataRequestTopic { name, topic_id }), version)
+            RequestedTopic::parse(&message!(MetadataRequestTopic { name, topic_id }), version)
         };
         let (id, none) = (Uuid::from_bytes([7; 16]), Uuid::ZERO);
         for name in [None, Some(""), Some("a")] {
-            assert_eq!(by(name, id, 12), Named::Id(id), "{name:?}");
-            let badly = Named::Badly(Some(name.unwrap_or("").into()), id);
+            assert_eq!(by(name, id, 12), RequestedTopic::Id(id), "{name:?}");
+            let badly = RequestedTopic::Invalid(Some(name.unwrap_or("").into()), id);
             assert_eq!(by(name, id, 11), badly, "{name:?}");
         }
-        assert_eq!(by(Some("a"), none, 13), Named::Name("a".into()));
-        assert_eq!(by(None, none, 13), Named::Badly(None, none));
-        assert_eq!(by(None, none, 10), Named::Badly(Some("".into()), none));
+        assert_eq!(by(Some("a"), none, 13), RequestedTopic::Name("a".into()));
+        assert_eq!(by(None, none, 13), RequestedTopic::Invalid(None, none));
+        assert_eq!(
+            by(None, none, 10),
+            RequestedTopic::Invalid(Some("".into()), none)
+        );
     }
 
     #[test]
-    fn a_broker_that_is_away_is_told_of_only_where_it_is_named_as_a_leader() {
+    fn an_unreachable_broker_is_listed_only_if_it_is_named_as_a_leader() {
         let brokers = || {
             (1..=3)
                 .map(|node_id| message!(MetadataResponseBroker { node_id }))
@@ -553,13 +565,14 @@ mod tests {
             let partitions = vec![message!(MetadataResponsePartition { leader_id })];
             message!(MetadataResponseTopic { partitions })
         };
-        let told = |away: &[i32], topics: &[MetadataResponseTopic]| {
-            let told = told_of(brokers(), &away.iter().copied().collect(), topics);
-            told.iter().map(|b| b.node_id).collect::<Vec<_>>()
+        let listed = |unreachable: &[i32], topics: &[MetadataResponseTopic]| {
+            let listed =
+                omit_unreachable(brokers(), &unreachable.iter().copied().collect(), topics);
+            listed.iter().map(|b| b.node_id).collect::<Vec<_>>()
         };
-        assert_eq!(told(&[], &[topic(1)]), [1, 2, 3]);
-        assert_eq!(told(&[3], &[]), [1, 2]);
-        assert_eq!(told(&[2, 3], &[topic(1), topic(-1)]), [1]);
-        assert_eq!(told(&[2, 3], &[topic(1), topic(3)]), [1, 3]);
+        assert_eq!(listed(&[], &[topic(1)]), [1, 2, 3]);
+        assert_eq!(listed(&[3], &[]), [1, 2]);
+        assert_eq!(listed(&[2, 3], &[topic(1), topic(-1)]), [1]);
+        assert_eq!(listed(&[2, 3], &[topic(1), topic(3)]), [1, 3]);
     }
 }

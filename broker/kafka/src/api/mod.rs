@@ -8,6 +8,7 @@ mod abandoned;
 mod acls;
 mod addresses;
 mod audit;
+mod batch_workers;
 mod client_quirks;
 mod cluster;
 mod configs;
@@ -35,7 +36,6 @@ mod producers;
 mod quorum;
 mod quotas;
 mod reassign;
-mod repacking;
 mod request_time;
 mod service_ports;
 mod share;
@@ -50,11 +50,11 @@ mod versions;
 
 pub use abandoned::AbandonedRequests;
 pub use addresses::{internal_address, internal_listener, node_at_internal_address};
+pub use batch_workers::BatchWorkers;
 pub use client_quirks::ClientQuirks;
 pub use dispatch::Api;
 pub(crate) use dispatch::is_pipelined;
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
-pub use repacking::Repacking;
 pub use request_time::RequestTimer;
 
 use bytes::Bytes;
@@ -62,13 +62,13 @@ use logd_base::access::Principal;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::topic::ConfigEntry;
 use logd_cluster::Cluster;
-use logd_network::Throttles;
+use logd_network::QuotaMeters;
 use logd_network::authorizer::Authorizer;
 use logd_proto::api::served::{ApiKey, Request, Response};
 use logd_proto::leader::{CurrentLeader, NodeEndpoint};
 use logd_proto::messages::ShareFetchResponse;
 use logd_proto::{ErrorCode, StrBytes, Uuid};
-use logd_replication::partition::{Partition, Registry, TopicReplicas};
+use logd_replication::partition::{Partition, PartitionRegistry, TopicReplicas};
 use logd_storage::Disk;
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -80,7 +80,7 @@ use tokio::sync::watch;
 
 /// The client, connection and API version of a request.
 #[derive(Debug, Clone)]
-pub struct Context {
+pub struct RequestContext {
     pub client_id: Option<StrBytes>,
     pub principal: Principal,
     pub peer: SocketAddr,
@@ -97,33 +97,37 @@ pub struct Context {
 
 /// The outcome of a request.
 #[derive(Debug)]
-pub enum Answer {
+pub enum HandlerOutcome {
     Respond(Response),
     /// With the records of each of its partitions, as slices of the log.
     ShareFetch(ShareFetchResponse, Vec<Vec<Bytes>>),
     /// A Produce request with `acks=0`. The connection is muted for this long.
-    Nothing(Duration),
+    NoResponse(Duration),
     /// Closing the connection is the only way to report the error.
     Close,
 }
 
 /// The part of a request's handling that may overlap with later requests.
-pub type Answering = Pin<Box<dyn Future<Output = Answer> + Send>>;
+pub type HandlerFuture = Pin<Box<dyn Future<Output = HandlerOutcome> + Send>>;
 
 /// Handles requests.
 pub trait Handler: Send + Sync + 'static {
     /// Starts a request. The connection awaits this before it starts its next request, so whatever
     /// it queues is in order. The returned future may run concurrently with later requests, if they
     /// are pipelined.
-    fn take(&self, context: Context, request: Request) -> impl Future<Output = Answering> + Send;
+    fn handle(
+        &self,
+        context: RequestContext,
+        request: Request,
+    ) -> impl Future<Output = HandlerFuture> + Send;
 
     /// Whether a produce quota applies to the client.
-    fn has_produce_quota(&self, _context: &Context) -> bool {
+    fn has_produce_quota(&self, _context: &RequestContext) -> bool {
         false
     }
 
     /// The timer for a request, which measures only if its client has a quota on request time.
-    fn request_timer(&self, _context: &Context) -> RequestTimer {
+    fn request_timer(&self, _context: &RequestContext) -> RequestTimer {
         RequestTimer::default()
     }
 
@@ -138,9 +142,9 @@ pub trait Handler: Send + Sync + 'static {
 
 /// Facts about this broker that are fixed at startup.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct LocalBrokerInfo {
     /// Read-only entries that DescribeConfigs adds to the settings, under Kafka's names.
-    pub described: Arc<[ConfigEntry]>,
+    pub config_entries: Arc<[ConfigEntry]>,
     /// Its data directory.
     pub log_dir: String,
 }
@@ -161,21 +165,21 @@ impl std::fmt::Debug for HighWatermarkLookup {
 #[derive(Debug)]
 pub struct Services {
     pub cluster: Arc<Cluster>,
-    pub partitions: Arc<Registry>,
+    pub partitions: Arc<PartitionRegistry>,
     pub disk: Disk,
-    pub groups: Arc<logd_groups::Coordinator>,
+    pub groups: Arc<logd_groups::GroupCoordinator>,
     pub transactions: Arc<logd_transactions::TransactionCoordinator>,
     pub share: Arc<logd_share::ShareGroups>,
     pub high_watermarks: HighWatermarkLookup,
     pub coordinators: Arc<logd_coordinator::Runtime>,
     pub fetch_sessions: FetchSessions,
-    pub repacking: Repacking,
+    pub batch_workers: BatchWorkers,
     pub abandoned_requests: AbandonedRequests,
     pub authorizer: Arc<Authorizer>,
-    pub throttles: Throttles,
+    pub throttles: QuotaMeters,
     /// The settings that requests depend on, read anew for each request.
     pub settings: DynamicConfig,
-    pub identity: Identity,
+    pub identity: LocalBrokerInfo,
     /// Declared topics that the starting broker is about to create. A client must not auto-create them with other settings.
     pub pending_topics: parking_lot::Mutex<BTreeSet<String>>,
     /// Milliseconds since the epoch.
@@ -185,8 +189,8 @@ pub struct Services {
 }
 
 /// An immediate response.
-fn ready(response: impl Into<Response>) -> Answering {
-    Box::pin(std::future::ready(Answer::Respond(response.into())))
+fn ready(response: impl Into<Response>) -> HandlerFuture {
+    Box::pin(std::future::ready(HandlerOutcome::Respond(response.into())))
 }
 
 impl Services {
@@ -200,9 +204,9 @@ impl Services {
 
     /// The leader hint for a partition that this broker does not lead (KIP-951). Adds the leader's
     /// address to `endpoints`, so that the client needs no Metadata request.
-    fn redirect(
+    fn leader_hint(
         &self,
-        context: &Context,
+        context: &RequestContext,
         topic: (&str, &Uuid),
         index: i32,
         endpoints: &mut Vec<NodeEndpoint>,
@@ -273,7 +277,7 @@ impl Services {
 
 /// The local replicas of one topic, looked up once.
 struct TopicPartitions<'a> {
-    registry: &'a Registry,
+    registry: &'a PartitionRegistry,
     id: Uuid,
     count: usize,
     replicas: TopicReplicas,
@@ -294,7 +298,7 @@ fn check_index(partitions: usize, index: i32) -> Result<(), ErrorCode> {
     }
 }
 
-fn missing_replica(registry: &Registry, topic: &Uuid, index: i32) -> ErrorCode {
+fn missing_replica(registry: &PartitionRegistry, topic: &Uuid, index: i32) -> ErrorCode {
     match registry.failure(topic, index) {
         Some(_) => ErrorCode::KafkaStorageError,
         None => ErrorCode::NotLeaderOrFollower,

@@ -4,7 +4,7 @@
 //! Without ACLs, the set contains every operation that applies to the resource type. `permission`
 //! makes the decisions.
 
-use super::{Context, Services};
+use super::{RequestContext, Services};
 use logd_base::access::{Kind, Operation, Resource};
 
 /// The client did not request the operations, or the resource was not found.
@@ -39,8 +39,13 @@ fn possible(kind: Kind) -> &'static [Operation] {
 }
 
 /// The operations that the client may perform on a resource, if it requested them.
-pub fn told(services: &Services, context: &Context, asked: bool, resource: Resource<'_>) -> i32 {
-    match asked {
+pub fn authorized(
+    services: &Services,
+    context: &RequestContext,
+    is_requested: bool,
+    resource: Resource<'_>,
+) -> i32 {
+    match is_requested {
         true => allowed(resource.kind, |op| services.may_see(context, op, resource)),
         false => UNKNOWN,
     }
@@ -48,11 +53,15 @@ pub fn told(services: &Services, context: &Context, asked: bool, resource: Resou
 
 /// Like [`authorized`], for the cluster. The set is empty unless the client may describe the
 /// cluster.
-pub fn told_of_cluster(services: &Services, context: &Context, asked: bool) -> i32 {
+pub fn authorized_on_cluster(
+    services: &Services,
+    context: &RequestContext,
+    is_requested: bool,
+) -> i32 {
     let cluster = Resource::CLUSTER;
-    match asked && !services.may_see(context, Operation::Describe, cluster) {
+    match is_requested && !services.may_see(context, Operation::Describe, cluster) {
         true => 0,
-        false => told(services, context, asked, cluster),
+        false => authorized(services, context, is_requested, cluster),
     }
 }
 

@@ -1,6 +1,6 @@
 //! CreatePartitions. Like CreateTopics, any broker accepts it.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{Kind, Operation};
 use logd_cluster::{CreatePartitionsError, NewPartitions};
 use logd_proto::messages::create_partitions_request::CreatePartitionsTopic;
@@ -12,26 +12,31 @@ use std::time::Duration;
 
 pub async fn create(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let deadline = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let mut alterable = services.question(&context, Operation::Alter, Kind::Topic);
+    let mut alterable = services.authorization_check(&context, Operation::Alter, Kind::Topic);
     let names = request.topics.iter().map(|t| t.name.clone());
     let names: Vec<_> = names.map(|n| (alterable.check(&n), n)).collect();
     let allowed = request.topics.into_iter().zip(&names);
     let allowed = allowed.filter(|(_, (allowed, _))| allowed.is_ok());
-    let wanted = allowed.map(|(topic, _)| wish(topic)).collect();
+    let requested = allowed.map(|(topic, _)| new_partitions(topic)).collect();
     let quota = services.mutation_quota(&context);
     let created = services
         .cluster
         .topics
-        .create_partitions(&|n| quota.admit(n), wanted, request.validate_only, deadline)
+        .create_partitions(
+            &|n| quota.admit(n),
+            requested,
+            request.validate_only,
+            deadline,
+        )
         .await;
     let mut created = created.into_iter();
     let results = names.into_iter().filter_map(|(allowed, name)| {
         Some(match allowed {
-            Ok(()) => altered(name, created.next()?),
+            Ok(()) => encode_result(name, created.next()?),
             Err(code) => result(name, code, Some("you may not alter this topic".into())),
         })
     });
@@ -41,7 +46,7 @@ pub async fn create(
     })
 }
 
-fn wish(topic: CreatePartitionsTopic) -> NewPartitions {
+fn new_partitions(topic: CreatePartitionsTopic) -> NewPartitions {
     let assignments = topic.assignments;
     NewPartitions {
         follows_source: false,
@@ -51,7 +56,7 @@ fn wish(topic: CreatePartitionsTopic) -> NewPartitions {
     }
 }
 
-fn altered(
+fn encode_result(
     name: StrBytes,
     created: Result<(), CreatePartitionsError>,
 ) -> CreatePartitionsTopicResult {
@@ -67,7 +72,7 @@ fn altered(
 fn result(name: StrBytes, code: ErrorCode, why: Option<String>) -> CreatePartitionsTopicResult {
     message!(CreatePartitionsTopicResult {
         name,
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         error_message: why.map(StrBytes::from),
     })
 }

@@ -4,7 +4,7 @@
 //! would allow it. Resources that are merely filtered from a listing are not logged. The
 //! `authorizer` decides and audits, and each handler builds its own error response.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::config::start::Acls;
 use logd_network::authorizer::Requester;
@@ -13,41 +13,41 @@ use std::collections::BTreeMap;
 
 /// Checks one operation on the resources of a request. Each name is checked once, even if the
 /// request repeats it.
-pub(super) struct Question<'a> {
+pub(super) struct AuthorizationCheck<'a> {
     services: &'a Services,
-    context: &'a Context,
+    context: &'a RequestContext,
     operation: Operation,
     kind: Kind,
     /// An operation on the cluster that grants access to every name.
-    enough: Option<Operation>,
+    cluster_operation: Option<Operation>,
     /// ACLs are off, so every check passes.
-    idle: bool,
-    answered: BTreeMap<String, bool>,
+    acls_off: bool,
+    decisions: BTreeMap<String, bool>,
 }
 
-impl Question<'_> {
+impl AuthorizationCheck<'_> {
     pub fn or_with_cluster(mut self, operation: Operation) -> Self {
-        self.enough = Some(operation);
+        self.cluster_operation = Some(operation);
         self
     }
 
     fn allows(&mut self, name: &str) -> bool {
-        if self.idle {
+        if self.acls_off {
             return true;
         }
-        if let Some(known) = self.answered.get(name) {
+        if let Some(known) = self.decisions.get(name) {
             return *known;
         }
         let kind = self.kind;
         let own = (self.operation, Resource { kind, name });
-        let allowed = match self.enough {
+        let allowed = match self.cluster_operation {
             Some(operation) => {
-                let enough = [(operation, Resource::CLUSTER), own];
-                self.services.may_by_any(self.context, &enough)
+                let cluster_operation = [(operation, Resource::CLUSTER), own];
+                self.services.may_by_any(self.context, &cluster_operation)
             }
             None => self.services.may_by_any(self.context, &[own]),
         };
-        self.answered.insert(name.to_owned(), allowed);
+        self.decisions.insert(name.to_owned(), allowed);
         allowed
     }
 
@@ -68,20 +68,20 @@ impl Services {
     }
 
     /// Creates a check for the resource names of a request.
-    pub(super) fn question<'a>(
+    pub(super) fn authorization_check<'a>(
         &'a self,
-        context: &'a Context,
+        context: &'a RequestContext,
         operation: Operation,
         kind: Kind,
-    ) -> Question<'a> {
-        Question {
+    ) -> AuthorizationCheck<'a> {
+        AuthorizationCheck {
             services: self,
             context,
             operation,
             kind,
-            enough: None,
-            idle: !self.has_acls(),
-            answered: BTreeMap::new(),
+            cluster_operation: None,
+            acls_off: !self.has_acls(),
+            decisions: BTreeMap::new(),
         }
     }
 
@@ -89,7 +89,7 @@ impl Services {
     /// [`Services::authorization_check`].
     pub(super) fn may(
         &self,
-        context: &Context,
+        context: &RequestContext,
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
@@ -100,17 +100,17 @@ impl Services {
     /// so put the narrowest there.
     pub(super) fn may_by_any(
         &self,
-        context: &Context,
-        enough: &[(Operation, Resource<'_>)],
+        context: &RequestContext,
+        any_of: &[(Operation, Resource<'_>)],
     ) -> bool {
-        self.authorizer.authorize_any(context.requester(), enough)
+        self.authorizer.authorize_any(context.requester(), any_of)
     }
 
     /// Checks a resource that the client did not name. A denial is not logged: the caller omits the
     /// resource.
     pub(super) fn may_see(
         &self,
-        context: &Context,
+        context: &RequestContext,
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
@@ -119,12 +119,17 @@ impl Services {
     }
 
     /// Whether the client may write to any topic, which entitles it to a producer ID.
-    pub(super) fn may_write_anywhere(&self, context: &Context) -> bool {
+    pub(super) fn may_write_anywhere(&self, context: &RequestContext) -> bool {
         self.may_use_some(context, Operation::Write, Kind::Topic)
     }
 
     /// Whether the client has a permission on any resource of a kind. Records no denial.
-    pub(super) fn may_use_some(&self, context: &Context, operation: Operation, kind: Kind) -> bool {
+    pub(super) fn may_use_some(
+        &self,
+        context: &RequestContext,
+        operation: Operation,
+        kind: Kind,
+    ) -> bool {
         let asker = context.requester().asker();
         match kind {
             Kind::Cluster => self.authorizer.permits(asker, operation, Resource::CLUSTER),
@@ -133,17 +138,17 @@ impl Services {
     }
 
     /// Whether the client may change the settings that control access.
-    pub(super) fn is_super_user(&self, context: &Context) -> bool {
+    pub(super) fn is_super_user(&self, context: &RequestContext) -> bool {
         self.authorizer.is_unrestricted(&context.principal)
     }
 
     /// Whether every request is allowed, because ACLs are not enforced.
-    pub(super) fn are_open(&self) -> bool {
+    pub(super) fn allows_everything(&self) -> bool {
         self.authorizer.mode() != Acls::On
     }
 }
 
-impl Context {
+impl RequestContext {
     pub(super) fn requester(&self) -> Requester<'_> {
         Requester {
             principal: &self.principal,

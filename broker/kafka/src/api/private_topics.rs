@@ -3,7 +3,7 @@
 //!
 //! `topic_resolver` has the rules for reading and writing its records. CreatePartitions refuses every internal topic.
 
-use super::{Context, Services};
+use super::{RequestContext, Services};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::Topic;
 use logd_coordinator::{ClientAccess, ServiceSpec};
@@ -33,15 +33,15 @@ impl Services {
     }
 
     /// Deleting a private topic erases its service's state, so it needs a super user, also without ACLs.
-    pub(super) fn may_delete_private(&self, context: &Context, topic: &Topic) -> bool {
+    pub(super) fn may_delete_private(&self, context: &RequestContext, topic: &Topic) -> bool {
         let resource = Resource::topic(&topic.name);
         self.authorizer
             .authorize_super_user(context.requester(), Operation::Delete, resource)
     }
 
     /// Some settings of a private topic can stop its service, and a grant on all topics must not allow that.
-    pub(super) fn may_configure(&self, context: &Context, topic: &str) -> bool {
-        self.are_open()
+    pub(super) fn may_configure(&self, context: &RequestContext, topic: &str) -> bool {
+        self.allows_everything()
             || !self.names_private_topic(topic)
             || self.authorizer.authorize_super_user(
                 context.requester(),

@@ -6,7 +6,7 @@ mod commits;
 mod error;
 
 use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
-use super::{Answer, Answering, Context, Services, throttle};
+use super::{HandlerFuture, HandlerOutcome, RequestContext, Services, throttle};
 use bytes::Bytes;
 use check::check;
 use commits::{PendingBatch, PendingCommits};
@@ -31,10 +31,10 @@ use std::time::{Duration, Instant};
 use tokio::task::coop::consume_budget;
 
 /// From this version on, producing adds the partition to the transaction (KIP-890).
-const ADDS_SINCE: i16 = 12;
+const IMPLICIT_ADD_SINCE: i16 = 12;
 
 /// From this version on, topics are identified by ID (KIP-516).
-const BY_TOPIC_ID: i16 = 13;
+const TOPIC_IDS_SINCE: i16 = 13;
 
 /// The timeout unless `acks=all`. Kafka ignores the request's timeout in that case.
 const LEADER_DEADLINE: Duration = Duration::from_secs(30);
@@ -50,7 +50,11 @@ const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
 const ACKS_ALL: i16 = -1;
 
-pub async fn take(services: Arc<Services>, context: Context, request: ProduceRequest) -> Answering {
+pub async fn handle(
+    services: Arc<Services>,
+    context: RequestContext,
+    request: ProduceRequest,
+) -> HandlerFuture {
     let (acks, version) = (request.acks, context.version);
     if !matches!(acks, ACKS_NONE | ACKS_LEADER | ACKS_ALL) {
         let topics = refuse_all(&request, ErrorCode::InvalidRequiredAcks);
@@ -60,26 +64,26 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
         let code = ErrorCode::TransactionalIdAuthorizationFailed;
         let topics = refuse_all(&request, code);
         return match acks {
-            ACKS_NONE => Box::pin(std::future::ready(Answer::Close)),
+            ACKS_NONE => Box::pin(std::future::ready(HandlerOutcome::Close)),
             _ => super::ready(response(&services, &context, topics)),
         };
     }
-    let begun = Instant::now();
-    let deadline = begun + commit_timeout(&request);
-    let checked_by = deadline.max(begun + LEADER_DEADLINE);
+    let started = Instant::now();
+    let deadline = started + commit_timeout(&request);
+    let validation_deadline = deadline.max(started + LEADER_DEADLINE);
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut commits = PendingCommits::default();
     let cache = AdmissionCache::default();
     let mut validation = Validation {
         cache: &cache,
         leader_wait: LeaderWait::default(),
-        deadline: checked_by,
-        took: Duration::ZERO,
+        deadline: validation_deadline,
+        elapsed: Duration::ZERO,
     };
     let mut resolver = TopicResolver::new(&services, &context, TopicAccess::Produce);
     for mut topic in request.topics {
         let view = services.cluster.view();
-        let reference = match context.version >= BY_TOPIC_ID {
+        let reference = match context.version >= TOPIC_IDS_SINCE {
             true => TopicRef::Id(&topic.topic_id),
             false => TopicRef::Name(&topic.name),
         };
@@ -124,10 +128,10 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
         topics.push(topic_response(&topic, responses));
     }
     let queued_at = Instant::now();
-    metrics::produce_stage(Stage::Validate, validation.took);
+    metrics::produce_stage(Stage::Validate, validation.elapsed);
     metrics::produce_stage(
         Stage::Queue,
-        (queued_at - begun).saturating_sub(validation.took),
+        (queued_at - started).saturating_sub(validation.elapsed),
     );
     // Even after a long check there is time left for the commit.
     let deadline = deadline.max(queued_at + DEADLINE_MIN);
@@ -142,16 +146,20 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
             .filter(|p| !p.error.is_none());
         let failed = errors.inspect(|p| metrics::error_answered(p.error)).count() > 0;
         match (acks, failed) {
-            (ACKS_NONE, false) => Answer::Nothing(services.produced(&context)),
+            (ACKS_NONE, false) => HandlerOutcome::NoResponse(services.charge_produce(&context)),
             // The client reads no responses, so only a closed connection tells it of the error.
-            (ACKS_NONE, true) => Answer::Close,
-            _ => Answer::Respond(response(&services, &context, topics).into()),
+            (ACKS_NONE, true) => HandlerOutcome::Close,
+            _ => HandlerOutcome::Respond(response(&services, &context, topics).into()),
         }
     })
 }
 
 /// Whether the client may write as its transactional id, if the request has a transaction's records.
-fn may_use_transaction(services: &Services, context: &Context, request: &ProduceRequest) -> bool {
+fn may_use_transaction(
+    services: &Services,
+    context: &RequestContext,
+    request: &ProduceRequest,
+) -> bool {
     let partitions = request.topics.iter().flat_map(|t| &t.partitions);
     let mut headers = partitions.filter_map(|p| BatchHeader::parse(p.records.as_ref()?).ok());
     if !headers.any(|h| h.attributes.is_transactional()) {
@@ -190,21 +198,22 @@ fn commit_timeout(request: &ProduceRequest) -> Duration {
 
 fn response(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     mut topics: Vec<ProduceTopicResponse>,
 ) -> ProduceResponse {
     let mut node_endpoints = Vec::new();
     for topic in &mut topics {
         let named = (topic.name.as_str(), &topic.topic_id);
-        let lost = |p: &&mut ProducePartitionResponse| p.error == ErrorCode::NotLeaderOrFollower;
-        for partition in topic.partitions.iter_mut().filter(lost) {
-            let (index, ends) = (partition.index, &mut node_endpoints);
-            partition.current_leader = services.redirect(context, named, index, ends);
+        let is_not_leader =
+            |p: &&mut ProducePartitionResponse| p.error == ErrorCode::NotLeaderOrFollower;
+        for partition in topic.partitions.iter_mut().filter(is_not_leader) {
+            let (index, endpoints) = (partition.index, &mut node_endpoints);
+            partition.current_leader = services.leader_hint(context, named, index, endpoints);
         }
     }
     ProduceResponse {
         topics,
-        throttle_time_ms: throttle::told(services.produced(context)),
+        throttle_time_ms: throttle::to_throttle_ms(services.charge_produce(context)),
         node_endpoints,
     }
 }
@@ -225,20 +234,20 @@ struct Validation<'a> {
     cache: &'a AdmissionCache,
     leader_wait: LeaderWait,
     deadline: Instant,
-    took: Duration,
+    elapsed: Duration,
 }
 
 /// Validates one partition's batch and proposes it.
 async fn queue(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     topic: &Topic,
     part: ProducePartition,
     transactional_id: Option<&StrBytes>,
     acks: i16,
     validation: &mut Validation<'_>,
 ) -> Result<PendingBatch, ProduceError> {
-    let (index, for_all) = (part.index, acks == ACKS_ALL);
+    let (index, acks_all) = (part.index, acks == ACKS_ALL);
     let partition = services.partition_of(topic, index);
     let partition = partition.inspect_err(|_| {
         if let Some(Ok(header)) = part.records.as_deref().map(BatchHeader::parse) {
@@ -247,7 +256,7 @@ async fn queue(
                 .note_early_batch(topic.id, index, &header);
         }
     })?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let (records, version) = (
         detached(part.records.unwrap_or_default(), context.request_bytes),
         context.version,
@@ -255,7 +264,7 @@ async fn queue(
     let (deadline, cache) = (validation.deadline, validation.cache);
     let header = BatchHeader::parse(&records).ok();
     let checked = check(services, &partition, records, version, deadline, cache).await;
-    validation.took += begun.elapsed();
+    validation.elapsed += started.elapsed();
     let note_failure = |error: &ProduceError| match (header, error.is_retriable()) {
         (Some(header), true) => services
             .partitions
@@ -267,13 +276,13 @@ async fn queue(
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
     let client = ProducerConnection {
         connection: context.peer,
-        waits_for_all: for_all,
+        acks_all,
         retry_behavior: context
             .quirks
             .retry_behavior(version, context.client_id.as_deref()),
     };
-    let transaction = of_transaction(transactional_id, &batch.header)?;
-    let transaction = transaction.map(|of| in_transaction(services, &partition, of, version));
+    let transaction = transaction_of(transactional_id, &batch.header)?;
+    let transaction = transaction.map(|of| partition_verifier(services, &partition, of, version));
     let appending = partition
         .writer()
         .append_with(
@@ -304,7 +313,7 @@ async fn queue(
         bytes,
         partition,
         appending,
-        for_all,
+        acks_all,
         quirks: context.quirks,
     })
 }
@@ -335,7 +344,7 @@ fn note_unknown_topic(
 }
 
 /// Without the port, which changes with each connection. The names are cut, because the metadata stores the result.
-fn describe_client(context: &Context) -> String {
+fn describe_client(context: &RequestContext) -> String {
     let id = format!("{:.100}", context.client_id.as_deref().unwrap_or_default());
     let principal = context.principal.to_string();
     format!("client {id:?} of {principal:.200} at {}", context.peer.ip())
@@ -352,7 +361,7 @@ fn detached(batch: Bytes, request_bytes: usize) -> Bytes {
 }
 
 /// The transactional id and the producer of a batch that belongs to a transaction.
-fn of_transaction<'a>(
+fn transaction_of<'a>(
     id: Option<&'a StrBytes>,
     batch: &BatchHeader,
 ) -> Result<Option<(&'a StrBytes, Producer)>, ProduceError> {
@@ -376,13 +385,13 @@ fn of_transaction<'a>(
 
 /// Builds the verifier for a transaction's first batch in a partition. Older clients have added the
 /// partition explicitly (KIP-890).
-fn in_transaction(
+fn partition_verifier(
     services: &Services,
     partition: &Partition,
     (id, producer): (&StrBytes, Producer),
     version: i16,
 ) -> PartitionVerifier {
-    let adds = version >= ADDS_SINCE;
+    let adds = version >= IMPLICIT_ADD_SINCE;
     let verify = Arc::new(VerifyPartition {
         id: (&**id).into(),
         producer,

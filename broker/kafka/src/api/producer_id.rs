@@ -1,26 +1,26 @@
 //! InitProducerId: for idempotent producers (KIP-98, KIP-360), and the first request of transactional ones.
 
-use super::{Context, Services, errors, transactions};
+use super::{RequestContext, Services, errors, transactions};
 use logd_base::access::{Operation, Resource};
 use logd_proto::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use logd_proto::{ErrorCode, message};
 use std::sync::Arc;
 
-pub async fn answer(
+pub async fn handle(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let failed = |code: ErrorCode| {
         message!(InitProducerIdResponse {
-            error_code: errors::told(code),
+            error_code: errors::to_wire(code),
             producer_id: -1,
             producer_epoch: -1
         })
     };
     if let Some(id) = &request.transactional_id {
-        let begun = transactions::begin(&services, &context, id, &request).await;
-        return match begun {
+        let initialized = transactions::init_producer(&services, &context, id, &request).await;
+        return match initialized {
             Ok((producer_id, producer_epoch)) => message!(InitProducerIdResponse {
                 producer_id,
                 producer_epoch

@@ -2,7 +2,7 @@
 //! `kafka-transactions.sh find-hanging --broker-id` asks one broker about all its replicas.
 
 use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_cluster::Topic;
 use logd_proto::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -17,7 +17,7 @@ const NO_TRANSACTION: i64 = -1;
 
 pub async fn describe(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let wait = LeaderWait::default();
@@ -66,7 +66,7 @@ fn partition(
         Ok(active) => (ErrorCode::None, active),
         Err(code) => (code, Vec::new()),
     };
-    let row = |(p, writer): (ActiveProducer, ProducerTransaction)| {
+    let encode = |(p, writer): (ActiveProducer, ProducerTransaction)| {
         message!(ProducerState {
             producer_id: p.id,
             producer_epoch: i32::from(p.epoch),
@@ -78,8 +78,8 @@ fn partition(
     };
     message!(PartitionResponse {
         partition_index: index,
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         error_message: None,
-        active_producers: active.into_iter().map(row).collect(),
+        active_producers: active.into_iter().map(encode).collect(),
     })
 }

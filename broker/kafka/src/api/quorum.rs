@@ -1,9 +1,9 @@
 //! DescribeQuorum: the metadata group, as its leader sees it, in KRaft's terms.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{ClusterState, MemberState, QuorumState};
-use logd_proto::messages::describe_quorum_request::TopicData as Wanted;
+use logd_proto::messages::describe_quorum_request::TopicData as RequestedTopic;
 use logd_proto::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
@@ -19,25 +19,31 @@ const UNKNOWN_TIME: i64 = -1;
 
 /// From this version on, responses have error messages, directory IDs and the members' addresses
 /// (KIP-853).
-const SAYS_MORE: i16 = 2;
+const DETAILS_SINCE: i16 = 2;
 
 pub async fn describe(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    let more = context.version >= SAYS_MORE;
+    let has_details = context.version >= DETAILS_SINCE;
     if !services.may(&context, Operation::Describe, Resource::CLUSTER) {
         let (error_code, why) = errors::denied_on_cluster(Operation::Describe);
         return message!(DescribeQuorumResponse {
             error_code,
-            error_message: why.filter(|_| more),
+            error_message: why.filter(|_| has_details),
         });
     }
     let quorum = services.cluster.metadata.quorum().await;
     let view = services.cluster.view();
-    let topics = request.topics.iter().map(|t| topic(t, &quorum, more));
-    let members = quorum.iter().flat_map(|q| &q.members).filter(|_| more);
+    let topics = request
+        .topics
+        .iter()
+        .map(|t| topic(t, &quorum, has_details));
+    let members = quorum
+        .iter()
+        .flat_map(|q| &q.members)
+        .filter(|_| has_details);
     let nodes = members.filter_map(|m| node(&view, m.node?));
     message!(DescribeQuorumResponse {
         error_message: None,
@@ -46,21 +52,26 @@ pub async fn describe(
     })
 }
 
-fn topic(wanted: &Wanted, quorum: &Result<QuorumState, String>, more: bool) -> TopicData {
-    let partitions = wanted.partitions.iter().map(|p| {
+fn topic(
+    requested: &RequestedTopic,
+    quorum: &Result<QuorumState, String>,
+    has_details: bool,
+) -> TopicData {
+    let partitions = requested.partitions.iter().map(|p| {
         let index = p.partition_index;
-        let failed = |index, code, why: String| failed(index, code, Some(why).filter(|_| more));
+        let failed =
+            |index, code, why: String| failed(index, code, Some(why).filter(|_| has_details));
         match quorum {
-            _ if wanted.topic_name.as_str() != METADATA || index != 0 => {
+            _ if requested.topic_name.as_str() != METADATA || index != 0 => {
                 let why = format!("only {METADATA}-0 can be described");
                 failed(index, ErrorCode::UnknownTopicOrPartition, why)
             }
-            Ok(quorum) => partition(quorum, more),
+            Ok(quorum) => partition(quorum, has_details),
             Err(why) => failed(index, ErrorCode::NotLeaderOrFollower, why.clone()),
         }
     });
     message!(TopicData {
-        topic_name: wanted.topic_name.clone(),
+        topic_name: requested.topic_name.clone(),
         partitions: partitions.collect(),
     })
 }
@@ -68,7 +79,7 @@ fn topic(wanted: &Wanted, quorum: &Result<QuorumState, String>, more: bool) -> T
 fn failed(partition_index: i32, code: ErrorCode, why: Option<String>) -> PartitionData {
     message!(PartitionData {
         partition_index,
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         error_message: why.map(StrBytes::from),
         leader_id: -1,
         leader_epoch: -1,
@@ -76,10 +87,10 @@ fn failed(partition_index: i32, code: ErrorCode, why: Option<String>) -> Partiti
     })
 }
 
-fn partition(quorum: &QuorumState, more: bool) -> PartitionData {
+fn partition(quorum: &QuorumState, has_details: bool) -> PartitionData {
     let of = |votes: bool| {
         let members = quorum.members.iter().filter(|m| m.votes == votes);
-        members.map(|m| replica(m, more)).collect::<Vec<_>>()
+        members.map(|m| replica(m, has_details)).collect::<Vec<_>>()
     };
     message!(PartitionData {
         partition_index: 0,
@@ -93,9 +104,9 @@ fn partition(quorum: &QuorumState, more: bool) -> PartitionData {
     })
 }
 
-fn replica(member: &MemberState, more: bool) -> ReplicaState {
+fn replica(member: &MemberState, has_details: bool) -> ReplicaState {
     let mut directory = [0; 16];
-    if let Some(half) = directory.last_chunk_mut().filter(|_| more) {
+    if let Some(half) = directory.last_chunk_mut().filter(|_| has_details) {
         *half = member.disk.to_be_bytes();
     }
     message!(ReplicaState {

@@ -3,7 +3,7 @@
 //! Only limits that [`change`] has validated are stored. Removing a quota that cannot exist
 //! succeeds. [`super::throttle`] and [`super::request_time`] enforce the quotas.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{
     CONNECTION_RATE, CONSUMED, Entity, MUTATION_RATE, Operation, PRODUCED, QuotaChange,
     REQUEST_PERCENTAGE, Resource, Who,
@@ -12,7 +12,7 @@ use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, O
 use logd_proto::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, alter_client_quotas_response as altered,
-    describe_client_quotas_request as asked, describe_client_quotas_response as described,
+    describe_client_quotas_request as requested, describe_client_quotas_response as described,
 };
 use logd_proto::{ErrorCode, StrBytes, message};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const LIMIT_MAX: f64 = 9e15;
 
 pub fn describe(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let failed = |error_code, error_message| {
@@ -48,13 +48,13 @@ pub fn describe(
                 true => ErrorCode::InvalidRequest,
                 false => ErrorCode::UnsupportedVersion,
             };
-            return failed(errors::told(code), Some(why.into()));
+            return failed(errors::to_wire(code), Some(why.into()));
         }
     };
     let quotas = &services.cluster.view().quotas;
     let found = quotas.iter().filter(|(entity, _)| {
         let named = parts(entity).count();
-        filters.iter().all(|f| f.fits(entity)) && (!request.strict || named == filters.len())
+        filters.iter().all(|f| f.matches(entity)) && (!request.strict || named == filters.len())
     });
     let entries = found.map(|(entity, values)| {
         let values = values.iter().map(|(key, value)| {
@@ -111,7 +111,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn fits(&self, entity: &Entity) -> bool {
+    fn matches(&self, entity: &Entity) -> bool {
         let own = match self.entity_type {
             EntityType::User => &entity.user,
             EntityType::Client => &entity.client,
@@ -124,7 +124,7 @@ impl Filter {
     }
 }
 
-fn filters(components: &[asked::ComponentData]) -> Result<Vec<Filter>, String> {
+fn filters(components: &[requested::ComponentData]) -> Result<Vec<Filter>, String> {
     let filters: Vec<Filter> = components.iter().map(filter).collect::<Result<_, _>>()?;
     if filters.len() > 1 && filters.iter().any(|f| f.entity_type == EntityType::Ip) {
         return Err(format!(
@@ -134,7 +134,7 @@ fn filters(components: &[asked::ComponentData]) -> Result<Vec<Filter>, String> {
     Ok(filters)
 }
 
-fn filter(component: &asked::ComponentData) -> Result<Filter, String> {
+fn filter(component: &requested::ComponentData) -> Result<Filter, String> {
     const EXACT: i8 = 0;
     const DEFAULT: i8 = 1;
     const ANY: i8 = 2;
@@ -163,26 +163,26 @@ fn unknown_entity(kind: &str) -> String {
 /// Applies the valid entries together, even if others in the request are invalid.
 pub async fn alter(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let allowed = services.may(&context, Operation::AlterConfigs, Resource::CLUSTER);
-    let asked = request.entries.iter().map(|entry| match allowed {
+    let parsed = request.entries.iter().map(|entry| match allowed {
         true => changes(entry).map_err(|why| (ErrorCode::InvalidRequest, why)),
         false => {
-            let why = errors::needed_on_cluster(Operation::AlterConfigs);
+            let why = errors::cluster_denial_message(Operation::AlterConfigs);
             Err((ErrorCode::ClusterAuthorizationFailed, why))
         }
     });
-    let asked: Vec<Result<Vec<QuotaChange>, (ErrorCode, String)>> = asked.collect();
-    let good: Vec<QuotaChange> = asked.iter().flatten().flatten().cloned().collect();
-    let done = match good.is_empty() || request.validate_only {
+    let parsed: Vec<Result<Vec<QuotaChange>, (ErrorCode, String)>> = parsed.collect();
+    let valid: Vec<QuotaChange> = parsed.iter().flatten().flatten().cloned().collect();
+    let done = match valid.is_empty() || request.validate_only {
         true => Ok(()),
         false => {
-            let done = services.cluster.access.alter_quotas(good.clone()).await;
+            let done = services.cluster.access.alter_quotas(valid.clone()).await;
             if done.is_ok() {
-                for change in &good {
-                    context.audit_change(&told(change));
+                for change in &valid {
+                    context.audit_change(&describe_for_audit(change));
                 }
             }
             done.map_err(|error| (errors::alter_access(&error), error.to_string()))
@@ -191,9 +191,9 @@ pub async fn alter(
     let entries = request
         .entries
         .into_iter()
-        .zip(asked)
-        .map(|(entry, asked)| {
-            let refused = asked.and_then(|_| done.clone()).err();
+        .zip(parsed)
+        .map(|(entry, parsed)| {
+            let refused = parsed.and_then(|_| done.clone()).err();
             let (code, why) = refused.map_or((ErrorCode::None, None), |(c, why)| (c, Some(why)));
             let entity = entry.entity.into_iter().map(|part| {
                 message!(altered::EntityData {
@@ -202,7 +202,7 @@ pub async fn alter(
                 })
             });
             message!(altered::EntryData {
-                error_code: errors::told(code),
+                error_code: errors::to_wire(code),
                 error_message: why.map(StrBytes::from),
                 entity: entity.collect(),
             })
@@ -213,16 +213,16 @@ pub async fn alter(
 }
 
 /// Describes a change for the audit log.
-fn told(change: &QuotaChange) -> String {
-    let whose = parts(&change.entity).map(|(kind, name)| match name {
+fn describe_for_audit(change: &QuotaChange) -> String {
+    let subject = parts(&change.entity).map(|(kind, name)| match name {
         Some(name) => format!("{kind} {:?}", name.as_str()),
         None => format!("each {kind}"),
     });
-    let whose: Vec<String> = whose.collect();
-    let (key, whose) = (&change.key, whose.join(" with "));
+    let subject: Vec<String> = subject.collect();
+    let (key, subject) = (&change.key, subject.join(" with "));
     match change.limit {
-        Some(limit) => format!("set {key} of {whose} to {limit}"),
-        None => format!("deleted {key} of {whose}"),
+        Some(limit) => format!("set {key} of {subject} to {limit}"),
+        None => format!("deleted {key} of {subject}"),
     }
 }
 
@@ -257,13 +257,13 @@ fn entity(parts: &[EntityData]) -> Result<Entity, String> {
             Some(name) => Who::Named(name.to_owned()),
             None => Who::Any,
         };
-        let place = match kind {
+        let field = match kind {
             USER => &mut entity.user,
             CLIENT => &mut entity.client,
             IP => &mut entity.ip,
             other => return Err(unknown_entity(other)),
         };
-        if place.replace(who).is_some() {
+        if field.replace(who).is_some() {
             return Err(format!("{kind:?} is named twice"));
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Any broker accepts them, because a reassignment and its cancellation are metadata commands.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{Move, MoveError, MoveRefusal, Topic, TopicId};
 use logd_proto::messages::alter_partition_reassignments_request::ReassignableTopic;
@@ -21,26 +21,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// From this version on, the request says whether the replication factor may change.
-const SAYS_WIDTH: i16 = 1;
+const ALLOW_FACTOR_CHANGE_SINCE: i16 = 1;
 
 type Results = BTreeMap<(Uuid, i32), Result<(), MoveError>>;
 
 pub async fn alter(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     if !services.may(&context, Operation::Alter, Resource::CLUSTER) {
         return denied(request);
     }
-    let other_width = context.version < SAYS_WIDTH || request.allow_replication_factor_change;
+    let allow_factor_change =
+        context.version < ALLOW_FACTOR_CHANGE_SINCE || request.allow_replication_factor_change;
     let state = services.cluster.view();
     let id = |name: &str| state.topic(name).map(|t| t.id);
-    let wanted = request
+    let requested = request
         .topics
         .iter()
         .filter_map(|t| Some((id(&t.name)?, t)));
-    let moves: Vec<Move> = wanted
+    let moves: Vec<Move> = requested
         .flat_map(|(id, topic)| topic.partitions.iter().map(move |p| (id, p)))
         .map(|(id, partition)| Move {
             topic: TopicId(id),
@@ -52,21 +53,21 @@ pub async fn alter(
     let results = services
         .cluster
         .reassignments
-        .move_partitions(moves, other_width)
+        .move_partitions(moves, allow_factor_change)
         .await;
     let results: Results = keys.into_iter().zip(results).collect();
     let responses = request.topics.iter().map(|topic| {
         let id = id(&topic.name);
-        answer(topic, id, &results)
+        topic_response(topic, id, &results)
     });
     message!(AlterPartitionReassignmentsResponse {
-        allow_replication_factor_change: other_width,
+        allow_replication_factor_change: allow_factor_change,
         error_message: None,
         responses: responses.collect(),
     })
 }
 
-fn answer(
+fn topic_response(
     topic: &ReassignableTopic,
     id: Option<Uuid>,
     results: &Results,
@@ -81,7 +82,7 @@ fn answer(
         };
         message!(ReassignablePartitionResponse {
             partition_index: index,
-            error_code: errors::told(code),
+            error_code: errors::to_wire(code),
             error_message: why.map(StrBytes::from),
         })
     });
@@ -116,7 +117,7 @@ fn denied(request: AlterPartitionReassignmentsRequest) -> AlterPartitionReassign
 
 pub fn list(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     if !services.may(context, Operation::Describe, Resource::CLUSTER) {
@@ -131,12 +132,12 @@ pub fn list(
         None => state
             .topics
             .values()
-            .map(|t| under_way(t, t.moves.keys().copied()))
+            .map(|t| ongoing(t, t.moves.keys().copied()))
             .collect(),
-        Some(wanted) => wanted
+        Some(requested) => requested
             .into_iter()
             .filter_map(|w| Some((state.topic(&w.name)?, w.partition_indexes)))
-            .map(|(t, indexes)| under_way(t, indexes.into_iter()))
+            .map(|(t, indexes)| ongoing(t, indexes.into_iter()))
             .collect(),
     };
     topics.retain(|t| !t.partitions.is_empty());
@@ -146,7 +147,7 @@ pub fn list(
     })
 }
 
-fn under_way(topic: &Topic, indexes: impl Iterator<Item = i32>) -> OngoingTopicReassignment {
+fn ongoing(topic: &Topic, indexes: impl Iterator<Item = i32>) -> OngoingTopicReassignment {
     let moving = indexes.filter_map(|index| Some((index, topic.moving(index)?)));
     let partitions = moving.map(|(partition_index, moving)| {
         message!(OngoingPartitionReassignment {

@@ -3,8 +3,8 @@
 //! No clock is read for a client without this quota. Waiting is not counted, nor is the work that
 //! other tasks do for a request, such as replication and the coordinators.
 
-use super::throttle::{names, refuses_mutations, told};
-use super::{Context, Services};
+use super::throttle::{quota_identity, refuses_mutations, to_throttle_ms};
+use super::{RequestContext, Services};
 use logd_base::access::{REQUEST_PERCENTAGE, Sharers};
 use logd_proto::api::served::{ApiKey, Response};
 use std::future::{Future, poll_fn};
@@ -30,12 +30,12 @@ struct MeteredRequest {
 }
 
 impl RequestTimer {
-    pub(super) fn new(services: &Arc<Services>, context: &Context) -> Self {
+    pub(super) fn new(services: &Arc<Services>, context: &RequestContext) -> Self {
         // Clients ask for the versions before they log in, and would all share the quota of the anonymous user.
         if context.api == ApiKey::ApiVersions {
             return Self::default();
         }
-        let (user, client) = names(context);
+        let (user, client) = quota_identity(context);
         let view = services.cluster.view();
         let quota = view.quotas.limit(user, client, REQUEST_PERCENTAGE);
         Self(quota.map(|(percentage, sharers)| {
@@ -57,9 +57,9 @@ impl RequestTimer {
         let Some(request) = &mut self.0 else {
             return work();
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         let done = work();
-        request.uncharged += begun.elapsed();
+        request.uncharged += started.elapsed();
         done
     }
 
@@ -98,10 +98,10 @@ impl RequestTimer {
         let Some(reported) = throttle_time_ms(response) else {
             return wait;
         };
-        *reported = told(wait).max(*reported);
+        *reported = to_throttle_ms(wait).max(*reported);
         // A refused mutation has cost nothing, so the client's other requests need not wait for its quota.
         let muted_ms = match refuses_mutations(api, version) {
-            true => told(wait),
+            true => to_throttle_ms(wait),
             false => *reported,
         };
         Duration::from_millis(u64::try_from(muted_ms).unwrap_or(0)).min(MUTE_MAX)

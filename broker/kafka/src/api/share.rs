@@ -8,8 +8,8 @@ pub(super) use fetch::{acknowledge, fetch};
 pub(super) use membership::{describe, heartbeat, state_name};
 pub(super) use offsets::{alter_offsets, delete_offsets, describe_offsets};
 
-use super::errors::{self, told};
-use super::{Context, Services, groups};
+use super::errors::{self, to_wire};
+use super::{RequestContext, Services, groups};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_proto::{ErrorCode, StrBytes};
 use logd_share::ShareError;
@@ -39,7 +39,7 @@ fn check_length(field: &str, id: &str, bytes_max: usize) -> Result<(), ShareErro
 /// The checks that every request about a share group begins with.
 fn admit(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     operation: Operation,
     group: &str,
 ) -> Result<(), ShareError> {
@@ -71,6 +71,6 @@ async fn creating_group<T, F: Future<Output = Result<T, ShareError>>>(
 fn status<T>(outcome: &Result<T, ShareError>) -> (i16, Option<StrBytes>) {
     match outcome {
         Ok(_) => (0, None),
-        Err(error) => (told(error.code), Some((*error.message).into())),
+        Err(error) => (to_wire(error.code), Some((*error.message).into())),
     }
 }

@@ -4,18 +4,18 @@
 //! muted for that time (KIP-219). Produced records are stored anyway, while fetched records are
 //! withheld until a later response. [`super::request_time`] has the quota on request time.
 
-use super::{Context, Services};
+use super::{RequestContext, Services};
 use logd_base::access::{
     Allowance, CONNECTION_RATE, CONSUMED, MUTATION_RATE, Meter, PRODUCED, Principal, Sharers,
 };
-use logd_network::Throttles;
+use logd_network::QuotaMeters;
 use logd_proto::api::served::ApiKey;
 use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// One fetch may return this many seconds of the client's quota, unless its first batch is larger.
-const SECONDS_AT_ONCE: f64 = 10.0;
+const BURST_SECONDS: f64 = 10.0;
 
 /// Whether this version of a request is refused with THROTTLING_QUOTA_EXCEEDED when its client has used up its
 /// `controller_mutation_rate` (KIP-599). Older versions are served, and their connection is muted afterwards.
@@ -32,7 +32,7 @@ pub(super) fn refuses_mutations(api: ApiKey, version: i16) -> bool {
 
 /// One request's use of its client's `controller_mutation_rate`.
 pub(super) struct MutationQuota<'a> {
-    throttles: &'a Throttles,
+    throttles: &'a QuotaMeters,
     limit: Option<(f64, Sharers)>,
     refuses: bool,
     throttled_until: Mutex<Option<Instant>>,
@@ -65,18 +65,20 @@ impl MutationQuota<'_> {
     /// What is left of the wait when the response is ready.
     pub fn throttle_time_ms(&self) -> i32 {
         let until = *self.throttled_until.lock();
-        until.map_or(0, |at| told(at.saturating_duration_since(Instant::now())))
+        until.map_or(0, |at| {
+            to_throttle_ms(at.saturating_duration_since(Instant::now()))
+        })
     }
 }
 
-pub(super) fn names(context: &Context) -> (&Principal, &str) {
+pub(super) fn quota_identity(context: &RequestContext) -> (&Principal, &str) {
     let client = context.client_id.as_deref().unwrap_or_default();
     (&context.principal, client)
 }
 
 impl Services {
-    pub(super) fn has_produce_quota(&self, context: &Context) -> bool {
-        let (user, client) = names(context);
+    pub(super) fn has_produce_quota(&self, context: &RequestContext) -> bool {
+        let (user, client) = quota_identity(context);
         self.cluster
             .view()
             .quotas
@@ -85,35 +87,39 @@ impl Services {
     }
 
     /// Charges a Produce request to the client's quota, and returns the throttle time.
-    pub(super) fn produced(&self, context: &Context) -> Duration {
+    pub(super) fn charge_produce(&self, context: &RequestContext) -> Duration {
         let quotas = &self.cluster.view().quotas;
-        self.throttles
-            .charge(quotas, names(context), PRODUCED, context.request_bytes)
+        self.throttles.charge(
+            quotas,
+            quota_identity(context),
+            PRODUCED,
+            context.request_bytes,
+        )
     }
 
     /// The most bytes that one fetch of this client may return.
-    pub(super) fn fetch_bytes_max(&self, context: &Context) -> usize {
+    pub(super) fn fetch_bytes_max(&self, context: &RequestContext) -> usize {
         let view = self.cluster.view();
-        let (user, client) = names(context);
+        let (user, client) = quota_identity(context);
         let limit = view.quotas.limit(user, client, CONSUMED);
-        limit.map_or(usize::MAX, |(limit, _)| at_once(limit))
+        limit.map_or(usize::MAX, |(limit, _)| burst_bytes(limit))
     }
 
     /// Charges a Fetch response to the client's quota. If it exceeds the quota, charges nothing and
     /// returns the throttle time.
-    pub(super) fn fetched(&self, context: &Context, bytes: usize) -> Duration {
+    pub(super) fn charge_fetch(&self, context: &RequestContext, bytes: usize) -> Duration {
         let view = self.cluster.view();
-        let (user, client) = names(context);
+        let (user, client) = quota_identity(context);
         let Some((limit, sharers)) = view.quotas.limit(user, client, CONSUMED) else {
             return Duration::ZERO;
         };
         self.throttles.meter(CONSUMED, sharers, |meter, now| {
-            send(meter, bytes, limit, now)
+            try_charge_bytes(meter, bytes, limit, now)
         })
     }
 
-    pub(super) fn mutation_quota(&self, context: &Context) -> MutationQuota<'_> {
-        let (user, client) = names(context);
+    pub(super) fn mutation_quota(&self, context: &RequestContext) -> MutationQuota<'_> {
+        let (user, client) = quota_identity(context);
         MutationQuota {
             throttles: &self.throttles,
             limit: self
@@ -128,7 +134,7 @@ impl Services {
 
     /// Charges a connection to its address's quota. If it exceeds the quota, charges nothing and
     /// returns the wait.
-    pub(super) fn connected(&self, ip: IpAddr) -> Duration {
+    pub(super) fn charge_connection(&self, ip: IpAddr) -> Duration {
         let Some((limit, sharers)) = self.cluster.view().quotas.connection_rate(ip) else {
             return Duration::ZERO;
         };
@@ -140,13 +146,13 @@ impl Services {
 }
 
 /// The most bytes that one fetch may return.
-fn at_once(limit: f64) -> usize {
-    (limit * SECONDS_AT_ONCE) as usize
+fn burst_bytes(limit: f64) -> usize {
+    (limit * BURST_SECONDS) as usize
 }
 
 /// Charges the bytes if the quota permits them now. Otherwise returns the wait.
-fn send(meter: &mut Meter, bytes: usize, limit: f64, now: Instant) -> Duration {
-    if bytes > at_once(limit) {
+fn try_charge_bytes(meter: &mut Meter, bytes: usize, limit: f64, now: Instant) -> Duration {
+    if bytes > burst_bytes(limit) {
         // A single batch of this size would never fit the quota. Send it once the client has no
         // debt, and throttle afterwards.
         let wait = meter.add(0.0, limit, now);
@@ -168,7 +174,7 @@ fn add_if_free(meter: &mut Meter, amount: f64, limit: f64, now: Instant) -> Dura
 }
 
 /// Converts a wait to a response's `throttle_time_ms`.
-pub(super) fn told(wait: Duration) -> i32 {
+pub(super) fn to_throttle_ms(wait: Duration) -> i32 {
     i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
 }
 
@@ -177,18 +183,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_of_more_than_ever_goes_at_once_is_slow_and_not_stuck() {
+    fn a_batch_larger_than_the_burst_is_delayed_but_not_stuck() {
         const LIMIT: f64 = 1_000.0;
-        let (mut meter, begun) = (Meter::default(), Instant::now());
-        let (mut now, mut sent) = (begun, 0);
+        let (mut meter, started) = (Meter::default(), Instant::now());
+        let (mut now, mut sent) = (started, 0);
         while sent < 10 {
-            match send(&mut meter, 15_000, LIMIT, now) {
+            match try_charge_bytes(&mut meter, 15_000, LIMIT, now) {
                 Duration::ZERO => sent += 1,
                 wait => now += wait,
             }
-            assert!(now - begun < Duration::from_secs(1_000), "stuck at {sent}");
+            assert!(
+                now - started < Duration::from_secs(1_000),
+                "stuck at {sent}"
+            );
         }
-        assert_eq!(now - begun, Duration::from_secs(9 * 15 - 10));
-        assert_eq!(send(&mut meter, 1_000, LIMIT, now), Duration::from_secs(16));
+        assert_eq!(now - started, Duration::from_secs(9 * 15 - 10));
+        assert_eq!(
+            try_charge_bytes(&mut meter, 1_000, LIMIT, now),
+            Duration::from_secs(16)
+        );
     }
 }

@@ -3,8 +3,8 @@
 //! A pure function of the topics' sizes decides what is on a page. The rest is as in Metadata.
 
 use super::leaders::LeaderLookup;
-use super::metadata::{self, is_legal};
-use super::{Context, Services, errors, operations};
+use super::metadata::{self, is_legal_topic_name};
+use super::{RequestContext, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{ClusterState, Topic};
 use logd_proto::collect::CollectBTree;
@@ -25,14 +25,14 @@ const PARTITIONS_MAX: usize = 2_000;
 
 /// A topic and the range of its partitions that is on the page.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Shown<T> {
+struct PageEntry<T> {
     topic: T,
     partitions: Range<usize>,
 }
 
 /// Where the next page begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Next<T> {
+struct PageCursor<T> {
     topic: T,
     partition: usize,
 }
@@ -42,32 +42,32 @@ struct Next<T> {
 fn page<T: Clone>(
     topics: impl Iterator<Item = (T, usize)>,
     first_partition: usize,
-    room: usize,
-) -> (Vec<Shown<T>>, Option<Next<T>>) {
-    let (mut shown, mut room, mut first) = (Vec::new(), room, first_partition);
+    capacity: usize,
+) -> (Vec<PageEntry<T>>, Option<PageCursor<T>>) {
+    let (mut entries, mut capacity, mut first) = (Vec::new(), capacity, first_partition);
     for (topic, count) in topics {
         let partition = first.min(count);
-        if room == 0 {
-            return (shown, Some(Next { topic, partition }));
+        if capacity == 0 {
+            return (entries, Some(PageCursor { topic, partition }));
         }
-        let end = count.min(partition + room);
-        room -= end - partition;
-        shown.push(Shown {
+        let end = count.min(partition + capacity);
+        capacity -= end - partition;
+        entries.push(PageEntry {
             topic: topic.clone(),
             partitions: partition..end,
         });
         if end < count {
             let partition = end;
-            return (shown, Some(Next { topic, partition }));
+            return (entries, Some(PageCursor { topic, partition }));
         }
         first = 0;
     }
-    (shown, None)
+    (entries, None)
 }
 
 pub async fn describe(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let view = services.cluster.view();
@@ -83,7 +83,7 @@ pub async fn describe(
 
 fn describe_page(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let view = services.cluster.view();
@@ -103,16 +103,18 @@ fn describe_page(
         let partitions = known(name).map_or(0, |t| t.partitions.len());
         (name.clone(), partitions)
     });
-    let begins_there = |c: &&Cursor| names.first().is_some_and(|name| *name == c.topic_name);
-    let first = cursor.filter(begins_there).map(|c| c.partition_index);
+    let starts_at_cursor = |c: &&Cursor| names.first().is_some_and(|name| *name == c.topic_name);
+    let first = cursor.filter(starts_at_cursor).map(|c| c.partition_index);
     let first = usize::try_from(first.unwrap_or(0)).unwrap_or(0);
-    let room = usize::try_from(request.response_partition_limit).unwrap_or(0);
-    let room = room.clamp(1, PARTITIONS_MAX);
-    let (shown, next) = page(sized, first, room);
-    let topics = shown.into_iter().map(|s| match known(&s.topic) {
+    let capacity = usize::try_from(request.response_partition_limit).unwrap_or(0);
+    let capacity = capacity.clamp(1, PARTITIONS_MAX);
+    let (entries, next) = page(sized, first, capacity);
+    let topics = entries.into_iter().map(|s| match known(&s.topic) {
         Some(topic) => describe_topic(services, context, topic, s.partitions),
         None if denied.contains(&s.topic) => failed(s.topic, ErrorCode::TopicAuthorizationFailed),
-        None if is_legal(&s.topic) => failed(s.topic, ErrorCode::UnknownTopicOrPartition),
+        None if is_legal_topic_name(&s.topic) => {
+            failed(s.topic, ErrorCode::UnknownTopicOrPartition)
+        }
         None => failed(s.topic, ErrorCode::InvalidTopic),
     });
     let next_cursor = next.map(|next| {
@@ -146,14 +148,14 @@ fn names(view: &ClusterState, request: &DescribeTopicPartitionsRequest) -> Vec<S
 
 fn failed(name: StrBytes, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     message!(DescribeTopicPartitionsResponseTopic {
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         name: Some(name),
     })
 }
 
 fn describe_topic(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     topic: &Topic,
     indexes: Range<usize>,
 ) -> DescribeTopicPartitionsResponseTopic {
@@ -165,7 +167,7 @@ fn describe_topic(
     message!(DescribeTopicPartitionsResponseTopic {
         name: Some(topic.name.as_str().into()),
         topic_id: topic.id,
-        topic_authorized_operations: operations::told(
+        topic_authorized_operations: operations::authorized(
             services,
             context,
             true,
@@ -209,10 +211,10 @@ mod tests {
         Option<(&'static str, usize)>,
     );
 
-    fn of(topics: &[(&'static str, usize)], first: usize, room: usize) -> Page {
-        let (shown, next) = page(topics.iter().copied(), first, room);
-        let shown = shown.into_iter().map(|s| (s.topic, s.partitions));
-        (shown.collect(), next.map(|n| (n.topic, n.partition)))
+    fn of(topics: &[(&'static str, usize)], first: usize, capacity: usize) -> Page {
+        let (entries, next) = page(topics.iter().copied(), first, capacity);
+        let entries = entries.into_iter().map(|s| (s.topic, s.partitions));
+        (entries.collect(), next.map(|n| (n.topic, n.partition)))
     }
 
     #[test]
@@ -223,11 +225,15 @@ mod tests {
 
     #[test]
     fn pages_follow_one_another_without_a_gap_or_a_repetition() {
-        for room in 1..6 {
+        for capacity in 1..6 {
             let (mut from, mut first, mut seen) = (0, 0, Vec::new());
             loop {
-                let (shown, next) = of(&TOPICS[from..], first, room);
-                seen.extend(shown.into_iter().flat_map(|(t, p)| p.map(move |p| (t, p))));
+                let (entries, next) = of(&TOPICS[from..], first, capacity);
+                seen.extend(
+                    entries
+                        .into_iter()
+                        .flat_map(|(t, p)| p.map(move |p| (t, p))),
+                );
                 let Some((topic, partition)) = next else {
                     break;
                 };
@@ -235,7 +241,7 @@ mod tests {
                 first = partition;
             }
             let all = [("a", 0), ("a", 1), ("a", 2), ("c", 0), ("c", 1)];
-            assert_eq!(seen, all, "room for {room}");
+            assert_eq!(seen, all, "room for {capacity}");
         }
     }
 

@@ -4,8 +4,8 @@
 //! internal topic.
 //! `private_topics` has the rules for deleting and configuring internal topics.
 
-use super::permission::Question;
-use super::{Context, Services};
+use super::permission::AuthorizationCheck;
+use super::{RequestContext, Services};
 use logd_base::access::{Kind, Namespace, Operation, Resource};
 use logd_cluster::{ClusterState, Topic};
 use logd_proto::{ErrorCode, Uuid};
@@ -97,15 +97,15 @@ impl TopicAccess {
 /// Resolves the topics of one request. It checks the ACLs of each name once.
 pub(super) struct TopicResolver<'a> {
     services: &'a Services,
-    context: &'a Context,
+    context: &'a RequestContext,
     access: TopicAccess,
-    acl_check: Option<Question<'a>>,
+    acl_check: Option<AuthorizationCheck<'a>>,
 }
 
 impl<'a> TopicResolver<'a> {
-    pub fn new(services: &'a Services, context: &'a Context, access: TopicAccess) -> Self {
+    pub fn new(services: &'a Services, context: &'a RequestContext, access: TopicAccess) -> Self {
         let acl_check = access.operation().map(|operation| {
-            let check = services.question(context, operation, Kind::Topic);
+            let check = services.authorization_check(context, operation, Kind::Topic);
             match access {
                 TopicAccess::OffsetForLeaderEpoch => {
                     check.or_with_cluster(Operation::ClusterAction)

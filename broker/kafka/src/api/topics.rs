@@ -2,7 +2,7 @@
 
 use super::service_ports::Reservation;
 use super::throttle::MutationQuota;
-use super::{Context, Services, configs, errors};
+use super::{RequestContext, Services, configs, errors};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::config::topic::TopicDefaults;
 use logd_cluster::{CreatedTopic, MutationQuotaExceeded, NewTopic, Topic};
@@ -22,18 +22,18 @@ use std::time::Duration;
 const DEFAULT: i32 = -1;
 
 /// From this version on, DeleteTopics identifies topics by ID or by name.
-const BY_STATE: i16 = 6;
+const DELETE_BY_ID_SINCE: i16 = 6;
 
 /// The first version of DeleteTopics whose clients know TOPIC_DELETION_DISABLED.
-const KNOWS_DELETION_DISABLED: i16 = 3;
+const DELETION_DISABLED_SINCE: i16 = 3;
 
 pub async fn create(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let deadline = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let creatable = services.question(&context, Operation::Create, Kind::Topic);
+    let creatable = services.authorization_check(&context, Operation::Create, Kind::Topic);
     let mut creatable = creatable.or_with_cluster(Operation::Create);
     let (mut names, mut reserved) = (Vec::new(), HashMap::new());
     for name in request.topics.iter().map(|t| t.name.clone()) {
@@ -45,14 +45,19 @@ pub async fn create(
     }
     let allowed = request.topics.into_iter().zip(&names);
     let allowed = allowed.filter(|(_, (allowed, _))| allowed.is_ok());
-    let wanted = allowed
+    let requested = allowed
         .map(|(topic, _)| new_topic(&services, topic))
         .collect();
     let quota = services.mutation_quota(&context);
     let created = services
         .cluster
         .topics
-        .create_topics_within(&|n| quota.admit(n), wanted, request.validate_only, deadline)
+        .create_topics_within(
+            &|n| quota.admit(n),
+            requested,
+            request.validate_only,
+            deadline,
+        )
         .await;
     let mut created = created.into_iter();
     let defaults = services.settings.snapshot().topics.clone();
@@ -61,10 +66,10 @@ pub async fn create(
             return Some(not_created(name, code, why));
         }
         let topic = Resource::topic(&name);
-        let shows = services.may_see(&context, Operation::DescribeConfigs, topic);
+        let may_describe_configs = services.may_see(&context, Operation::DescribeConfigs, topic);
         Some(match created.next()? {
-            Ok(created) if shows => told_all(name, &created, &defaults),
-            Ok(created) => told_little(name, &created),
+            Ok(created) if may_describe_configs => result_with_configs(name, &created, &defaults),
+            Ok(created) => result_without_configs(name, &created),
             Err(error) => not_created(name, errors::create_topic(&error), error.to_string()),
         })
     });
@@ -120,13 +125,13 @@ fn new_topic(services: &Services, topic: CreatableTopic) -> NewTopic {
     }
 }
 
-fn told_all(
+fn result_with_configs(
     name: StrBytes,
     created: &CreatedTopic,
     defaults: &TopicDefaults,
 ) -> CreatableTopicResult {
     let described = created.config.over(defaults).described();
-    let configs = described.iter().map(configs::created);
+    let configs = described.iter().map(configs::to_creatable_config);
     message!(CreatableTopicResult {
         name,
         topic_id: created.id,
@@ -137,11 +142,11 @@ fn told_all(
 }
 
 /// The result for a client that may create the topic but not describe its configuration.
-fn told_little(name: StrBytes, created: &CreatedTopic) -> CreatableTopicResult {
+fn result_without_configs(name: StrBytes, created: &CreatedTopic) -> CreatableTopicResult {
     message!(CreatableTopicResult {
         name,
         topic_id: created.id,
-        topic_config_error_code: errors::told(ErrorCode::TopicAuthorizationFailed),
+        topic_config_error_code: errors::to_wire(ErrorCode::TopicAuthorizationFailed),
         num_partitions: -1,
         replication_factor: -1,
     })
@@ -150,7 +155,7 @@ fn told_little(name: StrBytes, created: &CreatedTopic) -> CreatableTopicResult {
 fn not_created(name: StrBytes, code: ErrorCode, why: String) -> CreatableTopicResult {
     message!(CreatableTopicResult {
         name,
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         error_message: Some(why.into()),
         num_partitions: -1,
         replication_factor: -1,
@@ -159,10 +164,10 @@ fn not_created(name: StrBytes, code: ErrorCode, why: String) -> CreatableTopicRe
 
 pub async fn delete(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let wanted: Vec<DeleteTopicState> = if context.version >= BY_STATE {
+    let requested: Vec<DeleteTopicState> = if context.version >= DELETE_BY_ID_SINCE {
         request.topics
     } else {
         request
@@ -172,8 +177,8 @@ pub async fn delete(
             .collect()
     };
     let quota = services.mutation_quota(&context);
-    let mut responses = Vec::with_capacity(wanted.len());
-    for topic in wanted {
+    let mut responses = Vec::with_capacity(requested.len());
+    for topic in requested {
         responses.push(delete_one(&services, &context, &quota, topic).await);
     }
     message!(DeleteTopicsResponse {
@@ -184,11 +189,11 @@ pub async fn delete(
 
 async fn delete_one(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     quota: &MutationQuota<'_>,
-    wanted: DeleteTopicState,
+    requested: DeleteTopicState,
 ) -> DeletableTopicResult {
-    let found = match find_deletable(services, context, &wanted) {
+    let found = match find_deletable(services, context, &requested) {
         Ok(topic) if services.is_private(&topic) => {
             let checked = check_private_deletable(services, context, &topic).await;
             checked.map(|()| topic)
@@ -199,9 +204,9 @@ async fn delete_one(
         Ok(topic) => topic,
         Err((code, why)) => {
             return message!(DeletableTopicResult {
-                name: wanted.name,
-                topic_id: wanted.topic_id,
-                error_code: errors::told(code),
+                name: requested.name,
+                topic_id: requested.topic_id,
+                error_code: errors::to_wire(code),
                 error_message: Some(why.into()),
             });
         }
@@ -210,7 +215,7 @@ async fn delete_one(
         return message!(DeletableTopicResult {
             name: Some(topic.name.as_str().into()),
             topic_id: topic.id,
-            error_code: errors::told(ErrorCode::ThrottlingQuotaExceeded),
+            error_code: errors::to_wire(ErrorCode::ThrottlingQuotaExceeded),
             error_message: Some(MutationQuotaExceeded.to_string().into()),
         });
     }
@@ -235,7 +240,7 @@ async fn delete_one(
     message!(DeletableTopicResult {
         name: Some(topic.name.as_str().into()),
         topic_id: topic.id,
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         error_message: message
     })
 }
@@ -243,11 +248,11 @@ async fn delete_one(
 /// A client that may not describe a topic does not learn whether it exists.
 fn find_deletable(
     services: &Services,
-    context: &Context,
-    wanted: &DeleteTopicState,
+    context: &RequestContext,
+    requested: &DeleteTopicState,
 ) -> Result<Arc<Topic>, (ErrorCode, &'static str)> {
     if !services.settings.snapshot().config.topics.delete_enable {
-        let code = match context.version >= KNOWS_DELETION_DISABLED {
+        let code = match context.version >= DELETION_DISABLED_SINCE {
             true => ErrorCode::TopicDeletionDisabled,
             false => ErrorCode::InvalidRequest,
         };
@@ -255,7 +260,7 @@ fn find_deletable(
         return Err((code, why));
     }
     let state = services.cluster.view();
-    let found = match (&wanted.name, wanted.topic_id) {
+    let found = match (&requested.name, requested.topic_id) {
         (Some(_), id) if id != Uuid::ZERO => {
             let why = "a topic is named by name or by id, not both";
             return Err((ErrorCode::InvalidRequest, why));
@@ -269,15 +274,15 @@ fn find_deletable(
     let (name, own) = match found {
         Some(topic) => (topic.name.as_str(), Operation::Delete),
         None => (
-            wanted.name.as_deref().unwrap_or_default(),
+            requested.name.as_deref().unwrap_or_default(),
             Operation::Describe,
         ),
     };
-    let enough = [
+    let any_of = [
         (Operation::Delete, Resource::CLUSTER),
         (own, Resource::topic(name)),
     ];
-    if !services.may_by_any(context, &enough) {
+    if !services.may_by_any(context, &any_of) {
         let why = "you may not delete this topic";
         return Err((ErrorCode::TopicAuthorizationFailed, why));
     }
@@ -287,7 +292,7 @@ fn find_deletable(
 
 async fn check_private_deletable(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     topic: &Topic,
 ) -> Result<(), (ErrorCode, String)> {
     if let Some(reservation) = services.reservation(&topic.name).await {

@@ -12,8 +12,8 @@ pub use offsets::{add_offsets, commit_offsets};
 pub use overview::{describe, list};
 pub use partitions::add_partitions;
 
-use super::errors::told;
-use super::{Context, Services};
+use super::errors::to_wire;
+use super::{RequestContext, Services};
 use logd_base::access::{Operation, Resource};
 use logd_coordinator::Producer;
 use logd_proto::api::served::ApiKey;
@@ -23,13 +23,17 @@ use logd_transactions::{EndTransaction, InitProducer, TxnError};
 use std::sync::Arc;
 
 /// From this version on, InitProducerId carries the producer's current ID and epoch (KIP-360).
-const SAYS_WHO_SINCE: i16 = 3;
+const CURRENT_PRODUCER_SINCE: i16 = 3;
 
 /// From this version on, the EndTxn response has a new epoch (KIP-890).
 const NEW_EPOCHS_SINCE: i16 = 5;
 
 /// Whether a client may use a transactional id.
-fn allowed(services: &Services, context: &Context, id: &str) -> Result<(), ErrorCode> {
+fn authorize_transactional_id(
+    services: &Services,
+    context: &RequestContext,
+    id: &str,
+) -> Result<(), ErrorCode> {
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -40,7 +44,7 @@ fn allowed(services: &Services, context: &Context, id: &str) -> Result<(), Error
 }
 
 /// Maps the coordinator's errors to Kafka's codes.
-fn code(refusal: TxnError, context: &Context) -> ErrorCode {
+fn code(refusal: TxnError, context: &RequestContext) -> ErrorCode {
     match refusal {
         TxnError::ProducerIdMismatch => ErrorCode::InvalidProducerIdMapping,
         TxnError::Fenced if !knows_fenced(context) => ErrorCode::InvalidProducerEpoch,
@@ -58,7 +62,7 @@ fn code(refusal: TxnError, context: &Context) -> ErrorCode {
 }
 
 /// Whether clients of this version know PRODUCER_FENCED.
-fn knows_fenced(context: &Context) -> bool {
+fn knows_fenced(context: &RequestContext) -> bool {
     let since = match context.api {
         ApiKey::InitProducerId => 4,
         ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn => 2,
@@ -68,34 +72,34 @@ fn knows_fenced(context: &Context) -> bool {
 }
 
 /// Handles InitProducerId for a transactional producer.
-pub(super) async fn begin(
+pub(super) async fn init_producer(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     id: &str,
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
-    allowed(services, context, id)?;
+    authorize_transactional_id(services, context, id)?;
     let (known, epoch) = (request.producer_id, request.producer_epoch);
-    let says_who = context.version >= SAYS_WHO_SINCE && (known >= 0 || epoch >= 0);
-    if says_who && (known < 0 || epoch < 0) {
+    let names_producer = context.version >= CURRENT_PRODUCER_SINCE && (known >= 0 || epoch >= 0);
+    if names_producer && (known < 0 || epoch < 0) {
         return Err(ErrorCode::InvalidRequest);
     }
     let init = InitProducer {
         timeout: request.transaction_timeout_ms.into(),
-        expected: says_who.then_some((known, epoch)),
+        expected: names_producer.then_some((known, epoch)),
         fresh_id: None,
     };
-    let begun = services.transactions.init(id, init).await;
-    begun.map_err(|refusal| code(refusal, context))
+    let initialized = services.transactions.init(id, init).await;
+    initialized.map_err(|refusal| code(refusal, context))
 }
 
 pub async fn end(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: EndTxnRequest,
 ) -> EndTxnResponse {
     let id = &*request.transactional_id;
-    let ended = match allowed(&services, &context, id) {
+    let ended = match authorize_transactional_id(&services, &context, id) {
         Ok(()) => {
             let end = EndTransaction {
                 producer: (request.producer_id, request.producer_epoch),
@@ -116,7 +120,7 @@ pub async fn end(
             })
         }
         ended => message!(EndTxnResponse {
-            error_code: told(ended.err().unwrap_or_default())
+            error_code: to_wire(ended.err().unwrap_or_default())
         }),
     }
 }

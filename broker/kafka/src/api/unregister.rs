@@ -3,7 +3,7 @@
 //! As in Kafka it moves no partitions. A broker that has some keeps them and stays registered: to
 //! empty it, operators decommission it.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::UnregisterError;
 use logd_proto::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 pub async fn unregister(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     if !services.may(&context, Operation::Alter, Resource::CLUSTER) {
@@ -30,7 +30,7 @@ pub async fn unregister(
             (0, None)
         }
         Err(error) => (
-            errors::told(errors::unregister(&error)),
+            errors::to_wire(errors::unregister(&error)),
             Some(StrBytes::from(error.to_string())),
         ),
     };

@@ -4,7 +4,7 @@
 //! it is ever logged. The handler derives the stored keys, which cannot be used to log in, before
 //! it proposes anything. `cluster` stores the users.
 
-use super::{Context, Services, errors};
+use super::{RequestContext, Services, errors};
 use logd_base::access::{
     Kind, Operation, Principal, Resource, StoredKeys, USER_BYTES_MAX, UserChange, Users,
 };
@@ -26,12 +26,12 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 /// An error code with its message.
-type Refused = (ErrorCode, String);
+type ApiError = (ErrorCode, String);
 
 /// A request without names describes all users.
 pub fn describe(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     if !services.may(context, Operation::Describe, Resource::CLUSTER) {
@@ -42,18 +42,18 @@ pub fn describe(
         });
     }
     let users = &services.cluster.view().users;
-    let mut asked: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut requested: BTreeMap<&str, usize> = BTreeMap::new();
     for user in request.users.iter().flatten() {
-        *asked.entry(&user.name).or_default() += 1;
+        *requested.entry(&user.name).or_default() += 1;
     }
-    let results = match asked.is_empty() {
+    let results = match requested.is_empty() {
         true => users
             .iter()
-            .map(|(name, keys)| described(name, &keys))
+            .map(|(name, keys)| encode_user(name, &keys))
             .collect(),
-        false => asked
+        false => requested
             .into_iter()
-            .map(|(name, times)| one(users, name, times))
+            .map(|(name, times)| describe_user(users, name, times))
             .collect(),
     };
     message!(DescribeUserScramCredentialsResponse {
@@ -62,12 +62,12 @@ pub fn describe(
     })
 }
 
-fn one(users: &Users, name: &str, times: usize) -> DescribeUserScramCredentialsResult {
+fn describe_user(users: &Users, name: &str, times: usize) -> DescribeUserScramCredentialsResult {
     let keys = Mechanism::ALL.into_iter();
     let keys = keys.filter_map(|m| Some((m, users.keys(name, m)?.iterations)));
     let keys: Vec<_> = keys.collect();
     let (code, why) = match times {
-        1 if !keys.is_empty() => return described(name, &keys),
+        1 if !keys.is_empty() => return encode_user(name, &keys),
         1 => (ErrorCode::ResourceNotFound, "there is no such user"),
         _ => (
             ErrorCode::DuplicateResource,
@@ -76,12 +76,12 @@ fn one(users: &Users, name: &str, times: usize) -> DescribeUserScramCredentialsR
     };
     message!(DescribeUserScramCredentialsResult {
         user: name.into(),
-        error_code: errors::told(code),
+        error_code: errors::to_wire(code),
         error_message: Some(why.into()),
     })
 }
 
-fn described(name: &str, keys: &[(Mechanism, u32)]) -> DescribeUserScramCredentialsResult {
+fn encode_user(name: &str, keys: &[(Mechanism, u32)]) -> DescribeUserScramCredentialsResult {
     let keys = keys.iter().map(|(mechanism, iterations)| {
         message!(CredentialInfo {
             mechanism: mechanism.code(),
@@ -98,22 +98,22 @@ fn described(name: &str, keys: &[(Mechanism, u32)]) -> DescribeUserScramCredenti
 /// Applies the valid changes together, even if others in the request are invalid.
 pub async fn alter(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let allowed = services.may(&context, Operation::Alter, Resource::CLUSTER);
-    let asked = match allowed {
+    let requested = match allowed {
         true => changes(&services.cluster.view().users, &request),
         false => denied(&request),
     };
-    let asked = guarded(&services, &context, asked);
-    let good: Vec<UserChange> = asked.values().flatten().cloned().collect();
-    let done = match good.is_empty() {
+    let requested = protect_super_users(&services, &context, requested);
+    let valid: Vec<UserChange> = requested.values().flatten().cloned().collect();
+    let done = match valid.is_empty() {
         true => Ok(()),
-        false => services.cluster.access.alter_users(good.clone()).await,
+        false => services.cluster.access.alter_users(valid.clone()).await,
     };
     if done.is_ok() {
-        for change in &good {
+        for change in &valid {
             let what = match change.keys {
                 Some(_) => "set",
                 None => "deleted",
@@ -125,12 +125,12 @@ pub async fn alter(
         }
     }
     let done = done.map_err(|error| (errors::alter_access(&error), error.to_string()));
-    let results = asked.into_iter().map(|(user, asked)| {
-        let refused = asked.and_then(|_| done.clone()).err();
+    let results = requested.into_iter().map(|(user, requested)| {
+        let refused = requested.and_then(|_| done.clone()).err();
         let (code, why) = refused.map_or((ErrorCode::None, None), |(c, why)| (c, Some(why)));
         message!(AlterUserScramCredentialsResult {
             user,
-            error_code: errors::told(code),
+            error_code: errors::to_wire(code),
             error_message: why.map(StrBytes::from),
         })
     });
@@ -141,28 +141,32 @@ pub async fn alter(
 
 /// Only a super user may change a super user's password, because that password grants every
 /// permission.
-fn guarded(services: &Services, context: &Context, mut asked: Changes) -> Changes {
+fn protect_super_users(
+    services: &Services,
+    context: &RequestContext,
+    mut requested: Changes,
+) -> Changes {
     let now = services.settings.snapshot();
     let super_users = &now.config.auth.policy.super_users;
     if super_users.is_empty() || services.is_super_user(context) {
-        return asked;
+        return requested;
     }
-    for (name, change) in &mut asked {
+    for (name, change) in &mut requested {
         if super_users.contains(Principal::user(name).as_str()) {
             let why = "this is a super user, whom only super users change".to_owned();
             *change = Err((ErrorCode::ClusterAuthorizationFailed, why));
         }
     }
-    asked
+    requested
 }
 
 /// The change for each user, or why it is rejected.
-type Changes = BTreeMap<StrBytes, Result<UserChange, Refused>>;
+type Changes = BTreeMap<StrBytes, Result<UserChange, ApiError>>;
 
 fn denied(request: &AlterUserScramCredentialsRequest) -> Changes {
     let deleted = request.deletions.iter().map(|d| &d.name);
     let names = deleted.chain(request.upsertions.iter().map(|u| &u.name));
-    let why = errors::needed_on_cluster(Operation::Alter);
+    let why = errors::cluster_denial_message(Operation::Alter);
     let refused = (errors::denied(Kind::Cluster), why);
     names
         .map(|name| (name.clone(), Err(refused.clone())))
@@ -191,11 +195,11 @@ fn changes(users: &Users, request: &AlterUserScramCredentialsRequest) -> Changes
     changes
 }
 
-fn unacceptable(why: impl Into<String>) -> Refused {
+fn unacceptable(why: impl Into<String>) -> ApiError {
     (ErrorCode::UnacceptableCredential, why.into())
 }
 
-fn mechanism(name: &StrBytes, code: i8) -> Result<Mechanism, Refused> {
+fn mechanism(name: &StrBytes, code: i8) -> Result<Mechanism, ApiError> {
     if name.is_empty() {
         return Err(unacceptable("the user has no name"));
     }
@@ -206,34 +210,34 @@ fn mechanism(name: &StrBytes, code: i8) -> Result<Mechanism, Refused> {
     Mechanism::from_code(code).ok_or_else(unknown)
 }
 
-fn deletion(users: &Users, wanted: &ScramCredentialDeletion) -> Result<UserChange, Refused> {
-    let mechanism = mechanism(&wanted.name, wanted.mechanism)?;
-    if users.keys(&wanted.name, mechanism).is_none() {
+fn deletion(users: &Users, entry: &ScramCredentialDeletion) -> Result<UserChange, ApiError> {
+    let mechanism = mechanism(&entry.name, entry.mechanism)?;
+    if users.keys(&entry.name, mechanism).is_none() {
         let why = format!("the user has no credential for {}", mechanism.name());
         return Err((ErrorCode::ResourceNotFound, why));
     }
     Ok(UserChange {
-        user: wanted.name.to_string(),
+        user: entry.name.to_string(),
         mechanism: mechanism.name().to_owned(),
         keys: None,
     })
 }
 
-fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<UserChange, Refused> {
-    let mechanism = mechanism(&wanted.name, wanted.mechanism)?;
-    let iterations = u32::try_from(wanted.iterations).unwrap_or(0);
+fn upsertion(entry: &ScramCredentialUpsertion) -> Result<UserChange, ApiError> {
+    let mechanism = mechanism(&entry.name, entry.mechanism)?;
+    let iterations = u32::try_from(entry.iterations).unwrap_or(0);
     if !ITERATIONS.contains(&iterations) {
         let (least, most) = ITERATIONS.into_inner();
         return Err(unacceptable(format!(
             "there can be {least} to {most} iterations"
         )));
     }
-    if wanted.name.len().max(wanted.salt.len()) > USER_BYTES_MAX {
+    if entry.name.len().max(entry.salt.len()) > USER_BYTES_MAX {
         return Err(unacceptable(format!(
             "a name and a salt can have {USER_BYTES_MAX} bytes each"
         )));
     }
-    let salted = SaltedPassword::from_bytes(mechanism, &wanted.salted_password);
+    let salted = SaltedPassword::from_bytes(mechanism, &entry.salted_password);
     let wrong = || {
         unacceptable(format!(
             "the salted password is not valid for {}",
@@ -241,9 +245,9 @@ fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<UserChange, Refused> {
         ))
     };
     let salted = salted.ok_or_else(wrong)?;
-    let keys = Keys::new(mechanism, &salted, wanted.salt.to_vec(), iterations);
+    let keys = Keys::new(mechanism, &salted, entry.salt.to_vec(), iterations);
     Ok(UserChange {
-        user: wanted.name.to_string(),
+        user: entry.name.to_string(),
         mechanism: mechanism.name().to_owned(),
         keys: Some(StoredKeys::from(&keys)),
     })

@@ -7,11 +7,11 @@ use logd_proto::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use logd_proto::{ErrorCode, message};
 
 /// From this version on a client names its software.
-const NAMES_SOFTWARE: i16 = 3;
+const SOFTWARE_NAME_SINCE: i16 = 3;
 
 const NO_NODE: i32 = -1;
 
-pub fn answer(
+pub fn handle(
     request: &ApiVersionsRequest,
     version: i16,
     view: &ClusterState,
@@ -21,7 +21,7 @@ pub fn answer(
         is_name(&request.client_software_name) && is_name(&request.client_software_version);
     // Versions before 5 have neither id.
     let refusal = match (request.cluster_id.as_deref(), request.node_id) {
-        _ if version >= NAMES_SOFTWARE && !is_named => Some(ErrorCode::InvalidRequest),
+        _ if version >= SOFTWARE_NAME_SINCE && !is_named => Some(ErrorCode::InvalidRequest),
         (None, NO_NODE) => None,
         (None, _) | (_, NO_NODE) => Some(ErrorCode::InvalidRequest),
         (Some(cluster), node) if (cluster, node) == (cluster_id, node_id) => None,
@@ -29,7 +29,7 @@ pub fn answer(
     };
     if let Some(code) = refusal {
         return message!(ApiVersionsResponse {
-            error_code: errors::told(code)
+            error_code: errors::to_wire(code)
         });
     }
     let mut response = message!(ApiVersionsResponse {
@@ -53,7 +53,7 @@ mod tests {
     const BROKER: (&str, i32) = ("cluster", 0);
 
     #[test]
-    fn a_client_that_wanted_another_broker_is_sent_back_to_its_bootstrap_servers() {
+    fn a_client_that_expected_another_broker_must_bootstrap_again() {
         for (cluster_id, node_id, expected) in [
             (None, -1, ErrorCode::None),
             (Some("cluster"), 0, ErrorCode::None),
@@ -68,29 +68,32 @@ mod tests {
                 cluster_id: cluster_id.map(Into::into),
                 node_id,
             });
-            let response = answer(&request, 5, &ClusterState::default(), BROKER);
+            let response = handle(&request, 5, &ClusterState::default(), BROKER);
             assert_eq!(response.error_code, expected.code(), "{request:?}");
         }
     }
 
-    fn asked_by(name: &str, version: i16) -> i16 {
+    fn error_code_for(name: &str, version: i16) -> i16 {
         let request = message!(ApiVersionsRequest {
             client_software_name: name.into(),
             client_software_version: "4.3.1".into()
         });
-        answer(&request, version, &ClusterState::default(), BROKER).error_code
+        handle(&request, version, &ClusterState::default(), BROKER).error_code
     }
 
     #[test]
     fn software_without_a_proper_name_is_refused_from_version_3_on() {
-        assert_eq!(asked_by("apache-kafka-java", 3), 0);
-        assert_eq!(asked_by("-kafka", 3), ErrorCode::InvalidRequest.code());
-        assert_eq!(asked_by("", 2), 0);
+        assert_eq!(error_code_for("apache-kafka-java", 3), 0);
+        assert_eq!(
+            error_code_for("-kafka", 3),
+            ErrorCode::InvalidRequest.code()
+        );
+        assert_eq!(error_code_for("", 2), 0);
     }
 
     #[test]
-    fn trap_03_produce_is_announced_from_version_0() {
-        let response = answer(
+    fn produce_is_announced_from_version_0() {
+        let response = handle(
             &ApiVersionsRequest::default(),
             0,
             &ClusterState::default(),
@@ -101,13 +104,13 @@ mod tests {
     }
 
     #[test]
-    fn trap_04_no_feature_is_announced_that_the_client_cannot_read() {
+    fn no_feature_is_announced_that_the_client_cannot_read() {
         let announced = |version, view: &ClusterState| {
             let request = message!(ApiVersionsRequest {
                 client_software_name: "a".into(),
                 client_software_version: "1".into()
             });
-            let response = answer(&request, version, view, BROKER);
+            let response = handle(&request, version, view, BROKER);
             let supported = response.supported_features.iter().map(|f| f.name.clone());
             let finalized = response.finalized_features.iter().map(|f| f.name.clone());
             let names = supported.chain(finalized);

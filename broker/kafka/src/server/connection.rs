@@ -10,9 +10,9 @@
 //! - The time spent idle, in the middle of a frame, or with unread responses.
 
 use super::outbox::Outbox;
-use super::pipeline::{Depth, Pipeline, kind};
+use super::pipeline::{Pipeline, PipelineDepth, kind};
 use super::proxy;
-use crate::api::{Answer, ClientQuirks, Context, Handler};
+use crate::api::{ClientQuirks, Handler, HandlerOutcome, RequestContext};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, FuturesOrdered, SelectAll, StreamExt, select_all, unfold};
@@ -20,9 +20,9 @@ use logd_base::login::{AuthError, Authenticator, Disposition};
 use logd_base::metrics;
 use logd_base::wakeups::WakerProxy;
 use logd_network::{
-    ClientRegistration, ConnectionLimits, Deadlines, Inbox, IoState, ListenerSettings,
-    MemoryPermit, ReadProgress, SharedLimits, TimeoutKind, log_closed, log_rejected,
-    record_tls_client,
+    ClientRegistration, ConnectionDeadlines, ConnectionLimits, FrameReader, IoState,
+    ListenerSettings, MemoryPermit, ReadProgress, SharedLimits, TimeoutKind, log_closed,
+    log_rejected, record_tls_client,
 };
 use logd_proto::api::served::{
     ApiKey, HeaderError, Request, RequestHeader, Response, split_request, unsupported_api_versions,
@@ -46,7 +46,7 @@ use tracing::{debug, warn};
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// A connection lets other tasks run after so many bytes of requests and responses. tokio's budget counts only operations.
-const BYTES_PER_TURN: usize = 256 << 10;
+const BYTES_PER_YIELD: usize = 256 << 10;
 
 /// When a connection closes, the time allowed for each write, and then for the client to close its
 /// side.
@@ -68,7 +68,7 @@ enum CloseReason {
         "clients leave more than limits.unread_bytes of answers unread, and this one has left most \
          for longest"
     )]
-    Unread,
+    UnreadResponses,
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
@@ -78,7 +78,7 @@ enum CloseReason {
     #[error("an answer does not encode: {0}")]
     Encode(#[from] logd_proto::api::EncodeError),
     #[error("a request of a kind that gets no answer failed")]
-    Refused,
+    ClosedByHandler,
     #[error(transparent)]
     Login(#[from] AuthError),
     #[error(transparent)]
@@ -118,11 +118,15 @@ impl CloseReason {
             Self::Timeout(TimeoutKind::Stalled) => "stalled",
             Self::Timeout(TimeoutKind::Slow) => "slow",
             Self::Timeout(TimeoutKind::Starved) => "starved",
-            Self::Timeout(TimeoutKind::Unread) | Self::Unread => "unread",
+            Self::Timeout(TimeoutKind::Unread) | Self::UnreadResponses => "unread",
             Self::Frame(_) => "frame_size",
             Self::Header(_) | Self::Request(_) => "malformed",
             Self::Login(_) => "login",
-            Self::ByClient | Self::Stopping | Self::Encode(_) | Self::Refused | Self::Io(_) => {
+            Self::ByClient
+            | Self::Stopping
+            | Self::Encode(_)
+            | Self::ClosedByHandler
+            | Self::Io(_) => {
                 return None;
             }
         })
@@ -135,7 +139,7 @@ struct EncodedResponse {
     /// The client has exceeded its quota, and nothing is read from it for so long.
     muted: Duration,
     /// When a produce request's outcome was known.
-    settled: Option<Instant>,
+    completed_at: Option<Instant>,
 }
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Result<EncodedResponse, CloseReason>> + Send>>;
@@ -175,13 +179,13 @@ struct ConnectionState<S, H> {
     /// All connections share the watch channels. `SelectAll` touches one only when it has changed.
     changes: SelectAll<BoxStream<'static, ()>>,
 
-    inbox: Inbox,
+    inbox: FrameReader,
     pipeline: Pipeline,
     in_flight: FuturesOrdered<ResponseFuture>,
     outbox: Outbox,
     bytes_since_yield: usize,
 
-    deadlines: Deadlines,
+    deadlines: ConnectionDeadlines,
     read_progress: ReadProgress,
     /// Since when the broker has not read. That time does not count against the client.
     paused_since: Option<Instant>,
@@ -216,12 +220,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
                 changes_of(&connection.settings.limits),
                 changes_of(&connection.settings.admission),
             ]),
-            inbox: Inbox::default(),
+            inbox: FrameReader::default(),
             pipeline: Pipeline::default(),
             in_flight: FuturesOrdered::new(),
             outbox: Outbox::default(),
             bytes_since_yield: 0,
-            deadlines: Deadlines::new(limits.timeouts, Instant::now()),
+            deadlines: ConnectionDeadlines::new(limits.timeouts, Instant::now()),
             read_progress: connection.limits.track_reads(),
             paused_since: None,
             has_produce_quota: false,
@@ -239,7 +243,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let waker = WakerProxy::default();
         loop {
-            if self.bytes_since_yield >= BYTES_PER_TURN {
+            if self.bytes_since_yield >= BYTES_PER_YIELD {
                 self.bytes_since_yield = 0;
                 tokio::task::yield_now().await;
             }
@@ -271,7 +275,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             let response = poll_fn(|cx| waker.poll(cx, |cx| self.in_flight.poll_next_unpin(cx)));
             tokio::select! {
                 biased;
-                () = self.read_progress.shed() => return Err(CloseReason::Unread),
+                () = self.read_progress.shed() => return Err(CloseReason::UnreadResponses),
                 written = self.outbox.write(&mut self.writer), if !self.outbox.is_done() => self.on_written(written?),
                 Some(first) = response, if awaits_response => self.on_responses(first)?,
                 read = self.inbox.fill(&mut self.reader, &self.connection.limits), if reads => match read? {
@@ -305,8 +309,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         }
     }
 
-    fn depth(&self) -> Depth {
-        Depth {
+    fn depth(&self) -> PipelineDepth {
+        PipelineDepth {
             base: self.limits.in_flight_max,
             // A quota is charged with the response, so extra requests would be a burst beyond it.
             extra_produce: match self.has_produce_quota {
@@ -316,7 +320,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         }
     }
 
-    fn has_capacity(&self, depth: Depth) -> bool {
+    fn has_capacity(&self, depth: PipelineDepth) -> bool {
         self.muted_until.is_none()
             && (!self.throttled || self.in_flight.is_empty())
             && self.pipeline.has_capacity(depth)
@@ -339,7 +343,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         if authenticator.has_expired(kind(&frame), now) {
             self.auth_failure.get_or_insert(AuthError::SessionExpired);
         } else {
-            self.deadlines.request(now, self.inbox.buffered().len());
+            self.deadlines.on_request(now, self.inbox.buffered().len());
             metrics::bytes_received(SIZE_BYTES + frame.len());
             self.pipeline.put(frame, memory);
         }
@@ -405,7 +409,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
                 let ready = EncodedResponse {
                     chunks: unsupported_api_versions(correlation_id)?.into_chunks(),
                     muted: Duration::ZERO,
-                    settled: None,
+                    completed_at: None,
                 };
                 return Ok(Box::pin(std::future::ready(Ok(ready))));
             }
@@ -422,7 +426,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             self.registration
                 .identify(principal, client_id.as_deref().unwrap_or_default());
         }
-        let context = Context {
+        let context = RequestContext {
             client_id,
             principal: principal.clone(),
             peer: *peer,
@@ -445,31 +449,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         if api == ApiKey::Produce {
             self.has_produce_quota = timer.has_quota() || handler.has_produce_quota(&context);
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let handler = Arc::clone(handler);
-        let taking = pin!(handler.take(context, request));
-        let mut answer = self.respond_during(timer.measure_polls(taking)).await?;
+        let starting = pin!(handler.handle(context, request));
+        let mut outcome = self.respond_during(timer.measure_polls(starting)).await?;
         Ok(Box::pin(async move {
-            let answer = timer.measure_polls(answer.as_mut()).await;
+            let outcome = timer.measure_polls(outcome.as_mut()).await;
             if !matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) {
                 // A fetch measures its own time: it may have been parked for most of it.
-                metrics::request_answered(api, begun.elapsed());
+                metrics::request_answered(api, started.elapsed());
             }
             drop(memory);
-            let (mut response, records) = match answer {
-                Answer::Respond(response) => (response, Vec::new()),
-                Answer::ShareFetch(response, records) => (response.into(), records),
+            let (mut response, records) = match outcome {
+                HandlerOutcome::Respond(response) => (response, Vec::new()),
+                HandlerOutcome::ShareFetch(response, records) => (response.into(), records),
                 // As in Kafka, the time of a request without a response is not charged.
-                Answer::Nothing(muted) => {
+                HandlerOutcome::NoResponse(muted) => {
                     return Ok(EncodedResponse {
-                        settled: None,
+                        completed_at: None,
                         muted,
                         chunks: Vec::new(),
                     });
                 }
-                Answer::Close => return Err(CloseReason::Refused),
+                HandlerOutcome::Close => return Err(CloseReason::ClosedByHandler),
             };
-            let settled = (api == ApiKey::Produce).then(Instant::now);
+            let completed_at = (api == ApiKey::Produce).then(Instant::now);
             let muted = timer.throttle(&mut response, version);
             let encoded = timer.measure(|| match response {
                 Response::ShareFetch(response) => {
@@ -481,7 +485,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             Ok(EncodedResponse {
                 chunks: encoded.into_chunks(),
                 muted,
-                settled,
+                completed_at,
             })
         }))
     }
@@ -519,14 +523,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         if reads {
             let paused = self.paused_since.take().map(|since| since.elapsed());
             self.deadlines
-                .excuse(self.inbox.take_waited() + paused.unwrap_or_default());
+                .exclude_pause(self.inbox.take_waited() + paused.unwrap_or_default());
         } else {
             self.paused_since.get_or_insert_with(Instant::now);
         }
         let io_state = IoState {
-            arriving: reads && !self.inbox.is_empty(),
+            is_receiving: reads && !self.inbox.is_empty(),
             waiting: !self.in_flight.is_empty() || self.muted_until.is_some(),
-            unread: !self.outbox.is_done(),
+            has_unread_responses: !self.outbox.is_done(),
         };
         self.deadlines
             .set_handshake_required(self.connection.authenticator.awaits_first_login());
@@ -534,16 +538,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         if login.is_some_and(|at| at <= now) {
             return Err(AuthError::TimedOut.into());
         }
-        if self.deadlines.next(io_state).is_some_and(|at| at <= now)
+        if self
+            .deadlines
+            .next_deadline(io_state)
+            .is_some_and(|at| at <= now)
             && let Some(timeout) = self.deadlines.expired(now, io_state)
         {
             return Err(timeout.into());
         }
-        self.read_progress.waits(now, self.outbox.bytes);
+        self.read_progress.set_unread(now, self.outbox.bytes);
         // Asked again, because `expired` extends the deadline of a frame that makes progress.
         let all = [
-            self.deadlines.next(io_state),
-            self.read_progress.next(),
+            self.deadlines.next_deadline(io_state),
+            self.read_progress.next_deadline(),
             login,
             self.muted_until,
         ];
@@ -559,13 +566,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
 
     fn on_read(&mut self, bytes: usize) {
         let now = Instant::now();
-        self.deadlines.arrived(now, bytes);
+        self.deadlines.on_bytes_received(now, bytes);
         self.connection.authenticator.bytes_arrived(now);
     }
 
     fn on_written(&mut self, bytes: usize) {
-        self.deadlines.progress(Instant::now());
-        self.read_progress.took(bytes);
+        self.deadlines.on_progress(Instant::now());
+        self.read_progress.on_read(bytes);
         self.bytes_since_yield += bytes;
     }
 
@@ -575,7 +582,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         first: Result<EncodedResponse, CloseReason>,
     ) -> Result<(), CloseReason> {
         let now = Instant::now();
-        self.deadlines.progress(now);
+        self.deadlines.on_progress(now);
         let more = std::iter::from_fn(|| self.in_flight.next().now_or_never().flatten());
         for response in std::iter::once(first).chain(more) {
             if response.is_err() {
@@ -584,8 +591,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             }
             let response = response?;
             self.pipeline.completed();
-            if let Some(settled) = response.settled {
-                metrics::produce_stage(metrics::Stage::Respond, now - settled);
+            if let Some(completed_at) = response.completed_at {
+                metrics::produce_stage(metrics::Stage::Respond, now - completed_at);
             }
             self.throttled = !response.muted.is_zero();
             if self.throttled {

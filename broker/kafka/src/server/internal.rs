@@ -1,7 +1,7 @@
 //! Serves Kafka connections that have no socket, for clients that the broker has already authenticated.
 
 use super::connection::Connection;
-use crate::api::{Answer, Answering, Api, Context, Handler};
+use crate::api::{Api, Handler, HandlerFuture, HandlerOutcome, RequestContext};
 use logd_base::access::Principal;
 use logd_base::config::start::ListenerSecurity;
 use logd_base::login::{Admission, Authenticator};
@@ -77,18 +77,18 @@ impl InternalListener {
 struct InternalApi(Api);
 
 impl Handler for InternalApi {
-    async fn take(&self, context: Context, request: Request) -> Answering {
+    async fn handle(&self, context: RequestContext, request: Request) -> HandlerFuture {
         let services = &self.0.0;
         if services.cluster.freshness.is_stale()
             || (context.principal.is_anonymous()
                 && services.settings.snapshot().config.is_secured())
         {
-            return Box::pin(std::future::ready(Answer::Close));
+            return Box::pin(std::future::ready(HandlerOutcome::Close));
         }
-        self.0.take(context, request).await
+        self.0.handle(context, request).await
     }
 
-    fn has_produce_quota(&self, context: &Context) -> bool {
+    fn has_produce_quota(&self, context: &RequestContext) -> bool {
         self.0.has_produce_quota(context)
     }
 }

@@ -1,6 +1,6 @@
 //! A Kafka listener: takes each accepted socket through its checks and TLS to the connection loop.
 
-use super::arrival::ArrivalChecks;
+use super::accept_checks::AcceptChecks;
 use super::connection::Connection;
 use crate::api::Api;
 use logd_base::config::start::AcceptConfig;
@@ -38,7 +38,7 @@ pub fn serve(
     for (listener, settings) in listeners.into_iter().zip(settings) {
         let (name, limits) = (Arc::from(listener.socket.name()), server.limits().clone());
         let protocol = KafkaProtocol {
-            arrival: ArrivalChecks::new(Arc::clone(&name), listener.accept, limits.clone()),
+            accept_checks: AcceptChecks::new(Arc::clone(&name), listener.accept, limits.clone()),
             listener: name,
             handler: handler.clone(),
             limits,
@@ -56,7 +56,7 @@ pub fn serve(
 
 /// What the connections of a Kafka listener share.
 struct KafkaProtocol {
-    arrival: ArrivalChecks,
+    accept_checks: AcceptChecks,
     listener: Arc<str>,
     handler: Arc<Api>,
     limits: SharedLimits,
@@ -74,7 +74,7 @@ impl Protocol for KafkaProtocol {
         let _open = metrics::connection_opened();
         let timeouts = self.connection_limits.borrow().timeouts;
         let admitted = tokio::select! {
-            admitted = self.arrival.admit(&mut socket, peer, &*self.handler, timeouts.handshake) => admitted,
+            admitted = self.accept_checks.admit(&mut socket, peer, &*self.handler, timeouts.handshake) => admitted,
             _ = stopping.wait_for(|stop| *stop) => return,
         };
         let Some((peer, _permit)) = admitted else {
@@ -109,7 +109,11 @@ impl Protocol for KafkaProtocol {
                 admission,
                 limits: self.connection_limits.clone(),
             },
-            authenticator: Authenticator::new(now, client.facts.encrypted, client.certified),
+            authenticator: Authenticator::new(
+                now,
+                client.facts.encrypted,
+                client.certificate_principal,
+            ),
             stopping,
         };
         connection.serve(client.stream).await;
@@ -120,10 +124,10 @@ impl Protocol for KafkaProtocol {
     }
 
     fn is_proxy(&self, peer: IpAddr) -> bool {
-        self.arrival.is_proxy(peer)
+        self.accept_checks.is_proxy(peer)
     }
 
     fn pause(&self) -> Duration {
-        self.arrival.pause()
+        self.accept_checks.pause()
     }
 }

@@ -4,7 +4,7 @@
 //! A frame's declared length reserves nothing before its bytes arrive. A client that neither sends
 //! nor reads is disconnected, and sooner if its unread responses hold memory that others need.
 
-mod arrival;
+mod accept_checks;
 mod connection;
 mod internal;
 mod listener;

@@ -10,7 +10,7 @@
 
 use crate::api::is_pipelined;
 use bytes::Bytes;
-use logd_network::{FREE_BYTES, MemoryPermit, SharedLimits};
+use logd_network::{MemoryPermit, SharedLimits, UNCOUNTED_FRAME_BYTES};
 use logd_proto::api::served::ApiKey;
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 3 << 10;
 
 /// How many requests a connection may have in flight.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Depth {
+pub(super) struct PipelineDepth {
     /// Of any kind. Their small frames are not counted against the broker's budget.
     pub base: usize,
     /// Produce requests beyond `base`. librdkafka sends one request per partition, and they can share one fsync.
@@ -54,7 +54,7 @@ impl Pipeline {
     }
 
     /// Whether to read another request: one like the last could start.
-    pub fn has_capacity(&self, depth: Depth) -> bool {
+    pub fn has_capacity(&self, depth: PipelineDepth) -> bool {
         let last = self.in_flight.back();
         last.is_none_or(|&(kind, bytes)| {
             self.fits_base(kind, bytes, depth) || self.fits_extra(kind, bytes, depth)
@@ -64,7 +64,7 @@ impl Pipeline {
     /// The next request, if it may start now.
     pub fn take_next(
         &mut self,
-        depth: Depth,
+        depth: PipelineDepth,
         limits: &SharedLimits,
     ) -> Option<(Bytes, MemoryPermit)> {
         let (kind, bytes) = self
@@ -81,7 +81,7 @@ impl Pipeline {
             self.fits_extra(kind, bytes, depth),
         );
         self.next.take_if(|(_, held)| {
-            fits_base || fits_extra && limits.try_hold(held, bytes + REQUEST_OVERHEAD_BYTES)
+            fits_base || fits_extra && limits.try_reserve(held, bytes + REQUEST_OVERHEAD_BYTES)
         })
     }
 
@@ -100,13 +100,13 @@ impl Pipeline {
     }
 
     /// Large Produce requests mostly wait for the disk, which takes more at once for little more time.
-    fn fits_base(&self, kind: Option<ApiKey>, bytes: usize, depth: Depth) -> bool {
-        let is_large_produce = kind == Some(ApiKey::Produce) && bytes > FREE_BYTES;
+    fn fits_base(&self, kind: Option<ApiKey>, bytes: usize, depth: PipelineDepth) -> bool {
+        let is_large_produce = kind == Some(ApiKey::Produce) && bytes > UNCOUNTED_FRAME_BYTES;
         self.in_flight.len() < depth.base * if is_large_produce { 3 } else { 1 }
     }
 
     /// Not behind other requests: a long poll would hold all the responses back.
-    fn fits_extra(&self, kind: Option<ApiKey>, bytes: usize, depth: Depth) -> bool {
+    fn fits_extra(&self, kind: Option<ApiKey>, bytes: usize, depth: PipelineDepth) -> bool {
         kind == Some(ApiKey::Produce)
             && self.has_only_produce()
             && self.in_flight.len() < depth.base + depth.extra_produce
@@ -132,7 +132,7 @@ mod tests {
     /// Starts equal requests until one must wait, and counts them.
     fn fill(pipeline: &mut Pipeline, frame: &Bytes, extra_produce: usize, budget: usize) -> usize {
         let (depth, limits) = (
-            Depth {
+            PipelineDepth {
                 base: 5,
                 extra_produce,
             },
@@ -152,9 +152,9 @@ mod tests {
     fn the_depth_depends_on_kind_size_and_budget() {
         for (kind, bytes, extra, budget, expected) in [
             (ApiKey::Metadata, 10, 100, 1 << 30, 1),
-            (ApiKey::Fetch, FREE_BYTES + 1, 100, 1 << 30, 5),
-            (ApiKey::Produce, FREE_BYTES, 0, 1 << 30, 5),
-            (ApiKey::Produce, FREE_BYTES + 1, 0, 1 << 30, 15),
+            (ApiKey::Fetch, UNCOUNTED_FRAME_BYTES + 1, 100, 1 << 30, 5),
+            (ApiKey::Produce, UNCOUNTED_FRAME_BYTES, 0, 1 << 30, 5),
+            (ApiKey::Produce, UNCOUNTED_FRAME_BYTES + 1, 0, 1 << 30, 15),
             (ApiKey::Produce, 1 << 10, 100, 1 << 30, 105),
             (ApiKey::Produce, 1 << 10, 100, 40 << 10, 15),
             (ApiKey::Produce, 1 << 10, 100, 0, 5),

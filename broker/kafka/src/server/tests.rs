@@ -1,11 +1,11 @@
 //! Tests of connections over an in-memory pipe, with a handler whose responses the test releases.
 
 use super::connection::Connection;
-use crate::api::{Answer, Answering, Context, Handler};
+use crate::api::{Handler, HandlerFuture, HandlerOutcome, RequestContext};
 use logd_base::access::CertificateRules;
 use logd_base::config::start::ListenerSecurity;
 use logd_base::login::{Admission, Authenticator, LoginService};
-use logd_network::{ConnectionLimits, ConnectionTimeouts, FREE_BYTES, SharedLimits};
+use logd_network::{ConnectionLimits, ConnectionTimeouts, SharedLimits, UNCOUNTED_FRAME_BYTES};
 use logd_proto::api::encode_request;
 use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
@@ -27,17 +27,17 @@ const PIPE_BYTES: usize = 64 * 1024;
 /// Holds each response until the test releases it by the number in the request.
 #[derive(Default)]
 struct ManualHandler {
-    taken: Mutex<Vec<i32>>,
+    received: Mutex<Vec<i32>>,
     /// Requests wait to be queued while a test holds this.
     queue: tokio::sync::Mutex<()>,
-    releases: Mutex<HashMap<i32, oneshot::Sender<Answer>>>,
+    releases: Mutex<HashMap<i32, oneshot::Sender<HandlerOutcome>>>,
 }
 
 impl ManualHandler {
     fn release(&self, id: i32) {
         self.release_with(
             id,
-            Answer::Respond(
+            HandlerOutcome::Respond(
                 message!(HeartbeatResponse {
                     error_code: id as i16
                 })
@@ -46,27 +46,30 @@ impl ManualHandler {
         );
     }
 
-    fn release_with(&self, id: i32, answer: Answer) {
+    fn release_with(&self, id: i32, outcome: HandlerOutcome) {
         let sender = self
             .releases
             .lock()
             .remove(&id)
             .expect("a request of this id is in flight");
-        sender.send(answer).expect("its connection lives");
+        sender.send(outcome).expect("its connection lives");
     }
 
-    async fn has_taken(&self, count: usize) {
-        let begun = tokio::time::Instant::now();
-        while self.taken.lock().len() < count {
-            let taken = self.taken.lock().len();
-            assert!(begun.elapsed() < Duration::from_secs(120), "only {taken}");
+    async fn wait_for_requests(&self, count: usize) {
+        let started = tokio::time::Instant::now();
+        while self.received.lock().len() < count {
+            let received = self.received.lock().len();
+            assert!(
+                started.elapsed() < Duration::from_secs(120),
+                "only {received}"
+            );
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 }
 
 impl Handler for ManualHandler {
-    async fn take(&self, _context: Context, request: Request) -> Answering {
+    async fn handle(&self, _context: RequestContext, request: Request) -> HandlerFuture {
         let id = match request {
             Request::Heartbeat(heartbeat) => heartbeat.generation_id,
             Request::DeleteTopics(deletion) => deletion.timeout_ms,
@@ -74,10 +77,10 @@ impl Handler for ManualHandler {
             other => panic!("the tests do not send {other:?}"),
         };
         let (tx, rx) = oneshot::channel();
-        self.taken.lock().push(id);
+        self.received.lock().push(id);
         self.releases.lock().insert(id, tx);
         drop(self.queue.lock().await);
-        Box::pin(async move { rx.await.unwrap_or(Answer::Close) })
+        Box::pin(async move { rx.await.unwrap_or(HandlerOutcome::Close) })
     }
 }
 
@@ -88,7 +91,7 @@ struct Client {
     served: tokio::task::JoinHandle<()>,
 }
 
-fn bounds() -> ConnectionLimits {
+fn connection_limits() -> ConnectionLimits {
     ConnectionLimits {
         frame_bytes_max: 1 << 20,
         in_flight_max: 3,
@@ -102,15 +105,19 @@ fn bounds() -> ConnectionLimits {
     }
 }
 
-fn connect(bounds: ConnectionLimits) -> Client {
-    connect_within(bounds, SharedLimits::new(10, 10, 1 << 20))
+fn connect(connection_limits: ConnectionLimits) -> Client {
+    connect_within(connection_limits, SharedLimits::new(10, 10, 1 << 20))
 }
 
-fn connect_within(bounds: ConnectionLimits, limits: SharedLimits) -> Client {
-    connect_over(bounds, limits, PIPE_BYTES)
+fn connect_within(connection_limits: ConnectionLimits, limits: SharedLimits) -> Client {
+    connect_over(connection_limits, limits, PIPE_BYTES)
 }
 
-fn connect_over(bounds: ConnectionLimits, limits: SharedLimits, pipe_bytes: usize) -> Client {
+fn connect_over(
+    connection_limits: ConnectionLimits,
+    limits: SharedLimits,
+    pipe_bytes: usize,
+) -> Client {
     let (pipe, socket) = tokio::io::duplex(pipe_bytes);
     let handler = Arc::new(ManualHandler::default());
     let (stop, stopping) = watch::channel(false);
@@ -133,7 +140,7 @@ fn connect_over(bounds: ConnectionLimits, limits: SharedLimits, pipe_bytes: usiz
         limits,
         settings: logd_network::ListenerSettings {
             admission,
-            limits: watch::channel(bounds).1,
+            limits: watch::channel(connection_limits).1,
         },
         authenticator,
         stopping,
@@ -172,7 +179,7 @@ impl Client {
     }
 
     /// The correlation ID of the next response.
-    async fn answered(&mut self) -> i32 {
+    async fn next_response(&mut self) -> i32 {
         let size = self.pipe.read_u32().await.expect("an answer");
         let mut frame = vec![0; size as usize];
         self.pipe
@@ -191,60 +198,60 @@ impl Client {
 }
 
 #[tokio::test]
-async fn trap_20_answers_leave_in_the_order_of_the_requests() {
-    let mut client = connect(bounds());
+async fn responses_are_sent_in_request_order() {
+    let mut client = connect(connection_limits());
     for id in 1..=3 {
         client.send(id).await;
     }
-    client.handler.has_taken(3).await;
+    client.handler.wait_for_requests(3).await;
     for id in [3, 2, 1] {
         client.handler.release(id);
     }
     for id in 1..=3 {
-        assert_eq!(client.answered().await, id);
+        assert_eq!(client.next_response().await, id);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_changes_topics_is_worked_on_by_itself() {
-    let mut client = connect(bounds());
+async fn a_request_that_changes_topics_runs_alone() {
+    let mut client = connect(connection_limits());
     client.send(1).await;
     client.send_deletion(2).await;
     client.send(3).await;
-    let deleted = || Answer::Respond(message!(DeleteTopicsResponse {}).into());
-    for (taken, id) in [(1, 1), (2, 2), (3, 3)] {
-        client.handler.has_taken(taken).await;
+    let deleted = || HandlerOutcome::Respond(message!(DeleteTopicsResponse {}).into());
+    for (received, id) in [(1, 1), (2, 2), (3, 3)] {
+        client.handler.wait_for_requests(received).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(
-            client.handler.taken.lock().len(),
-            taken,
+            client.handler.received.lock().len(),
+            received,
             "before {id} ended"
         );
         match id {
             2 => client.handler.release_with(id, deleted()),
             _ => client.handler.release(id),
         }
-        assert_eq!(client.answered().await, id);
+        assert_eq!(client.next_response().await, id);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_more_requests_are_taken_than_may_be_in_flight() {
-    let mut client = connect(bounds());
+    let mut client = connect(connection_limits());
     for id in 1..=5 {
         client.send(id).await;
     }
-    client.handler.has_taken(3).await;
+    client.handler.wait_for_requests(3).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(*client.handler.taken.lock(), [1, 2, 3]);
+    assert_eq!(*client.handler.received.lock(), [1, 2, 3]);
     client.handler.release(1);
-    assert_eq!(client.answered().await, 1);
-    client.handler.has_taken(4).await;
+    assert_eq!(client.next_response().await, 1);
+    client.handler.wait_for_requests(4).await;
 }
 
 #[tokio::test]
 async fn a_frame_may_arrive_byte_by_byte() {
-    let mut client = connect(bounds());
+    let mut client = connect(connection_limits());
     let request = message!(HeartbeatRequest {
         group_id: "g".into(),
         generation_id: 1,
@@ -260,14 +267,14 @@ async fn a_frame_may_arrive_byte_by_byte() {
             .await
             .expect("the connection lives");
     }
-    client.handler.has_taken(1).await;
+    client.handler.wait_for_requests(1).await;
     client.handler.release(1);
-    assert_eq!(client.answered().await, 1);
+    assert_eq!(client.next_response().await, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_frame_that_stalls_half_way_ends_the_connection() {
-    let mut client = connect(bounds());
+    let mut client = connect(connection_limits());
     client
         .pipe
         .write_all(&[0, 0, 0, 100, 0, 12])
@@ -278,18 +285,18 @@ async fn a_frame_that_stalls_half_way_ends_the_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_ends_and_a_waiting_one_does_not() {
-    let idle = connect(bounds());
-    let mut waiting = connect(bounds());
+    let idle = connect(connection_limits());
+    let mut waiting = connect(connection_limits());
     waiting.send(1).await;
-    waiting.handler.has_taken(1).await;
+    waiting.handler.wait_for_requests(1).await;
     assert_eq!(idle.ended().await, b"");
     tokio::time::sleep(Duration::from_secs(300)).await;
     waiting.handler.release(1);
-    assert_eq!(waiting.answered().await, 1);
+    assert_eq!(waiting.next_response().await, 1);
 }
 
 #[tokio::test]
-async fn trap_31_strangers_are_let_go_without_an_answer() {
+async fn other_protocols_are_disconnected_without_a_response() {
     for hello in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
         &[0x16, 3, 1, 0, 200, 1],
@@ -297,7 +304,7 @@ async fn trap_31_strangers_are_let_go_without_an_answer() {
         &[0xff; 8],
         &[0; 8],
     ] {
-        let mut client = connect(bounds());
+        let mut client = connect(connection_limits());
         client
             .pipe
             .write_all(hello)
@@ -308,9 +315,9 @@ async fn trap_31_strangers_are_let_go_without_an_answer() {
 }
 
 #[tokio::test]
-async fn trap_02_an_unknown_api_or_version_ends_the_connection() {
+async fn an_unknown_api_or_version_ends_the_connection() {
     for (key, version) in [(999i16, 0i16), (12, 99)] {
-        let mut client = connect(bounds());
+        let mut client = connect(connection_limits());
         let mut frame = vec![0, 0, 0, 10];
         frame.extend(key.to_be_bytes());
         frame.extend(version.to_be_bytes());
@@ -325,8 +332,8 @@ async fn trap_02_an_unknown_api_or_version_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn trap_01_an_unknown_version_of_api_versions_is_answered_in_version_0() {
-    let mut client = connect(bounds());
+async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
+    let mut client = connect(connection_limits());
     // The body of an unknown version is not parsed.
     client
         .pipe
@@ -346,34 +353,34 @@ async fn trap_01_an_unknown_version_of_api_versions_is_answered_in_version_0() {
 }
 
 #[tokio::test]
-async fn an_answer_that_cannot_be_told_ends_the_connection() {
-    let mut client = connect(bounds());
+async fn a_handler_can_close_the_connection() {
+    let mut client = connect(connection_limits());
     client.send(1).await;
-    client.handler.has_taken(1).await;
-    client.handler.release_with(1, Answer::Close);
+    client.handler.wait_for_requests(1).await;
+    client.handler.release_with(1, HandlerOutcome::Close);
     assert_eq!(client.ended().await, b"");
 }
 
 #[tokio::test]
 async fn stopping_finishes_what_is_in_flight_and_takes_no_more() {
-    let mut client = connect(bounds());
+    let mut client = connect(connection_limits());
     client.send(1).await;
-    client.handler.has_taken(1).await;
+    client.handler.wait_for_requests(1).await;
     client.stop.send_replace(true);
     client.handler.release(1);
-    assert_eq!(client.answered().await, 1);
+    assert_eq!(client.next_response().await, 1);
     client.served.await.expect("the connection ends by itself");
 }
 
 #[tokio::test(start_paused = true)]
 async fn frames_that_are_half_here_do_not_wait_for_each_other() {
     let limits = SharedLimits::new(10, 10, 2_500_000);
-    let bounds = ConnectionLimits {
+    let connection_limits = ConnectionLimits {
         frame_bytes_max: 8 << 20,
-        ..bounds()
+        ..connection_limits()
     };
     let frame = padded(1, 2 << 20);
-    let mut clients = [(); 2].map(|()| connect_within(bounds, limits.clone()));
+    let mut clients = [(); 2].map(|()| connect_within(connection_limits, limits.clone()));
     for client in &mut clients {
         client
             .pipe
@@ -387,9 +394,9 @@ async fn frames_that_are_half_here_do_not_wait_for_each_other() {
             .write_all(&frame[100_000..])
             .await
             .expect("the rest is read");
-        client.handler.has_taken(1).await;
+        client.handler.wait_for_requests(1).await;
         client.handler.release(1);
-        assert_eq!(client.answered().await, 1);
+        assert_eq!(client.next_response().await, 1);
     });
     let all = futures_util::future::join_all(rests);
     tokio::time::timeout(Duration::from_secs(4), all)
@@ -411,7 +418,7 @@ fn padded(id: i32, bytes: usize) -> Vec<u8> {
 #[tokio::test]
 async fn a_request_is_counted_by_its_size_however_it_arrives() {
     let limits = SharedLimits::new(10, 10, 8 << 20);
-    let mut client = connect_within(bounds(), limits.clone());
+    let mut client = connect_within(connection_limits(), limits.clone());
     // The first request is nearly complete when its size is read, and the last follows a larger
     // one.
     for (id, bytes, held) in [
@@ -424,13 +431,13 @@ async fn a_request_is_counted_by_its_size_however_it_arrives() {
             .write_all(&padded(id, bytes))
             .await
             .expect("it is read");
-        client.handler.has_taken(id as usize).await;
+        client.handler.wait_for_requests(id as usize).await;
         let now = limits.bytes_held();
         assert!((held..held + 4096).contains(&now), "{now} bytes after {id}");
     }
     for id in 1..=3 {
         client.handler.release(id);
-        assert_eq!(client.answered().await, id);
+        assert_eq!(client.next_response().await, id);
     }
     assert_eq!(limits.bytes_held(), 0);
 }
@@ -439,8 +446,10 @@ async fn a_request_is_counted_by_its_size_however_it_arrives() {
 async fn small_requests_are_bounded_by_how_many_may_be_in_flight() {
     // The memory budget is zero.
     let limits = SharedLimits::new(10, 10, 0);
-    let mut client = connect_within(bounds(), limits);
-    let frames: Vec<u8> = (1..=20).flat_map(|id| padded(id, FREE_BYTES)).collect();
+    let mut client = connect_within(connection_limits(), limits);
+    let frames: Vec<u8> = (1..=20)
+        .flat_map(|id| padded(id, UNCOUNTED_FRAME_BYTES))
+        .collect();
     let mut written = 0;
     let writing = async {
         loop {
@@ -450,132 +459,142 @@ async fn small_requests_are_bounded_by_how_many_may_be_in_flight() {
     };
     let full = tokio::time::timeout(Duration::from_secs(1), writing).await;
     assert!(full.is_err(), "it reads without end");
-    client.handler.has_taken(bounds().in_flight_max).await;
-    let taken = bounds().in_flight_max * frames.len() / 20;
-    let bound = taken + FREE_BYTES + PIPE_BYTES;
-    assert!((taken..=bound).contains(&written), "{written} of {bound}");
+    client
+        .handler
+        .wait_for_requests(connection_limits().in_flight_max)
+        .await;
+    let received = connection_limits().in_flight_max * frames.len() / 20;
+    let bound = received + UNCOUNTED_FRAME_BYTES + PIPE_BYTES;
+    assert!(
+        (received..=bound).contains(&written),
+        "{written} of {bound}"
+    );
 }
 
 /// The size of a large response.
-const LONG: usize = 300_000;
+const LARGE_RESPONSE_BYTES: usize = 300_000;
 
-fn long_answer() -> Answer {
+fn large_response() -> HandlerOutcome {
     let name = "x".repeat(30_000);
-    let row = || {
+    let result = || {
         message!(DeletableTopicResult {
             name: Some(name.as_str().into())
         })
     };
-    let responses = std::iter::repeat_with(row).take(LONG / name.len());
+    let responses = std::iter::repeat_with(result).take(LARGE_RESPONSE_BYTES / name.len());
     let responses = responses.collect();
-    Answer::Respond(message!(DeleteTopicsResponse { responses }).into())
+    HandlerOutcome::Respond(message!(DeleteTopicsResponse { responses }).into())
 }
 
 /// A client that has a large response waiting.
-async fn with_a_long_answer(bounds: ConnectionLimits, limits: &SharedLimits) -> Client {
-    let mut client = connect_within(bounds, limits.clone());
+async fn with_large_response(connection_limits: ConnectionLimits, limits: &SharedLimits) -> Client {
+    let mut client = connect_within(connection_limits, limits.clone());
     client.send_deletion(1).await;
-    client.handler.has_taken(1).await;
-    client.handler.release_with(1, long_answer());
+    client.handler.wait_for_requests(1).await;
+    client.handler.release_with(1, large_response());
     client
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_may_let_its_answers_lie_for_as_long_as_it_may_be_silent() {
+async fn responses_may_stay_unread_until_the_idle_timeout() {
     let limits = SharedLimits::new(10, 10, 1 << 20);
-    let bounds = bounds();
-    let mut expired = with_a_long_answer(bounds, &limits).await;
-    let never = with_a_long_answer(bounds, &limits).await;
+    let connection_limits = connection_limits();
+    let mut expired = with_large_response(connection_limits, &limits).await;
+    let never = with_large_response(connection_limits, &limits).await;
     // This is well beyond the timeout of a partial frame.
-    tokio::time::sleep(bounds.timeouts.idle - Duration::from_secs(1)).await;
+    tokio::time::sleep(connection_limits.timeouts.idle - Duration::from_secs(1)).await;
     assert!(!expired.served.is_finished() && !never.served.is_finished());
-    assert_eq!(expired.answered().await, 1, "all of it is there");
+    assert_eq!(expired.next_response().await, 1, "all of it is there");
     expired.send(2).await;
-    expired.handler.has_taken(2).await;
+    expired.handler.wait_for_requests(2).await;
     expired.handler.release(2);
-    assert_eq!(expired.answered().await, 2);
+    assert_eq!(expired.next_response().await, 2);
     never.served.await.expect("it ends in the end");
     assert!(!expired.served.is_finished());
 }
 
 #[tokio::test(start_paused = true)]
-async fn secure_trap_23_a_client_that_waits_for_its_quota_has_time_to_go_on() {
-    let mut bounds = bounds();
-    bounds.timeouts.stalled = Duration::from_secs(10);
-    bounds.timeouts.idle = Duration::from_secs(10);
-    let mut client = connect(bounds);
+async fn a_throttled_client_is_not_timed_out() {
+    let mut connection_limits = connection_limits();
+    connection_limits.timeouts.stalled = Duration::from_secs(10);
+    connection_limits.timeouts.idle = Duration::from_secs(10);
+    let mut client = connect(connection_limits);
     let produce = |timeout_ms| {
         let request = message!(ProduceRequest { timeout_ms });
         let frame = encode_request(&request, 9, timeout_ms, None);
         frame.expect("it encodes").to_bytes()
     };
     let next = produce(2);
-    let (begun, rest) = next.split_at(next.len() / 2);
+    let (first_half, rest) = next.split_at(next.len() / 2);
     client.write(&produce(1)).await;
-    client.write(begun).await;
-    client.handler.has_taken(1).await;
+    client.write(first_half).await;
+    client.handler.wait_for_requests(1).await;
     let throttled = ProduceResponse {
         throttle_time_ms: 25_000,
         ..ProduceResponse::default()
     };
     client
         .handler
-        .release_with(1, Answer::Respond(Response::Produce(throttled)));
-    assert_eq!(client.answered().await, 1);
+        .release_with(1, HandlerOutcome::Respond(Response::Produce(throttled)));
+    assert_eq!(client.next_response().await, 1);
     // Some clients continue sending immediately, and others wait for the throttle time.
     tokio::time::sleep(Duration::from_secs(25)).await;
     client.write(rest).await;
-    client.handler.has_taken(2).await;
+    client.handler.wait_for_requests(2).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_waits_for_who_reads_and_not_for_who_does_not() {
+async fn a_stop_waits_only_for_clients_that_read() {
     let limits = SharedLimits::new(10, 10, 1 << 20);
-    let mut reads = with_a_long_answer(bounds(), &limits).await;
-    let never = with_a_long_answer(bounds(), &limits).await;
-    let begun = tokio::time::Instant::now();
+    let mut reads = with_large_response(connection_limits(), &limits).await;
+    let never = with_large_response(connection_limits(), &limits).await;
+    let started = tokio::time::Instant::now();
     reads.stop.send_replace(true);
     never.stop.send_replace(true);
-    assert_eq!(reads.answered().await, 1, "all of it is there");
+    assert_eq!(reads.next_response().await, 1, "all of it is there");
     reads.served.await.expect("it ends");
     never.served.await.expect("it ends");
-    assert!(begun.elapsed() < bounds().timeouts.stalled);
+    assert!(started.elapsed() < connection_limits().timeouts.stalled);
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_that_nobody_reads_hold_no_more_than_they_may() {
+async fn unread_responses_stay_within_their_memory_limit() {
     const MANY: usize = 20;
     let limits = SharedLimits::new(MANY, MANY, 1 << 20);
-    limits.set_unread_bytes(4 * LONG);
+    limits.set_unread_bytes(4 * LARGE_RESPONSE_BYTES);
     let mut silent = Vec::new();
     for _ in 0..MANY {
-        silent.push(with_a_long_answer(bounds(), &limits).await);
+        silent.push(with_large_response(connection_limits(), &limits).await);
     }
     tokio::time::sleep(Duration::from_secs(30)).await;
     let (gone, mut left): (Vec<_>, Vec<_>) =
         silent.into_iter().partition(|c| c.served.is_finished());
-    let most = 4 * LONG / (LONG - PIPE_BYTES);
+    let most = 4 * LARGE_RESPONSE_BYTES / (LARGE_RESPONSE_BYTES - PIPE_BYTES);
     assert!((1..=most).contains(&left.len()), "{} are left", left.len());
     assert_eq!(gone.len() + left.len(), MANY);
     for client in &mut left {
-        assert_eq!(client.answered().await, 1, "those that stay get all of it");
+        assert_eq!(
+            client.next_response().await,
+            1,
+            "those that stay get all of it"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn extra_produce_requests_hold_budget_and_are_answered_in_order() {
     let limits = SharedLimits::new(10, 10, 1 << 20);
-    let bounds = ConnectionLimits {
+    let connection_limits = ConnectionLimits {
         extra_produce_max: 47,
-        ..bounds()
+        ..connection_limits()
     };
-    let mut client = connect_within(bounds, limits.clone());
+    let mut client = connect_within(connection_limits, limits.clone());
     for id in 1..=51 {
         let frame = encode_request(&message!(ProduceRequest { timeout_ms: id }), 7, id, None);
         client.write(&frame.expect("it encodes").to_bytes()).await;
     }
-    client.handler.has_taken(50).await;
-    assert_eq!(*client.handler.taken.lock(), Vec::from_iter(1..=50));
+    client.handler.wait_for_requests(50).await;
+    assert_eq!(*client.handler.received.lock(), Vec::from_iter(1..=50));
     assert_eq!(limits.bytes_held(), 47 * 4096);
     for id in (1..=50).rev() {
         let response = ProduceResponse {
@@ -585,25 +604,25 @@ async fn extra_produce_requests_hold_budget_and_are_answered_in_order() {
         };
         client
             .handler
-            .release_with(id, Answer::Respond(response.into()));
+            .release_with(id, HandlerOutcome::Respond(response.into()));
     }
     for id in 1..=50 {
-        assert_eq!(client.answered().await, id);
+        assert_eq!(client.next_response().await, id);
     }
-    client.handler.has_taken(51).await;
+    client.handler.wait_for_requests(51).await;
     assert_eq!(limits.bytes_held(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_produce_request_is_finished_after_its_client_has_closed() {
-    let mut client = connect(bounds());
+    let mut client = connect(connection_limits());
     let frame = encode_request(&message!(ProduceRequest { timeout_ms: 1 }), 7, 1, None);
     client.write(&frame.expect("it encodes").to_bytes()).await;
     client.pipe.shutdown().await.expect("it is open");
-    client.handler.has_taken(1).await;
+    client.handler.wait_for_requests(1).await;
     client
         .handler
-        .release_with(1, Answer::Nothing(Duration::ZERO));
+        .release_with(1, HandlerOutcome::NoResponse(Duration::ZERO));
     assert!(client.ended().await.is_empty());
 }
 
@@ -611,37 +630,37 @@ async fn a_produce_request_is_finished_after_its_client_has_closed() {
 async fn a_connection_yields_after_256_kib_of_requests() {
     let limits = ConnectionLimits {
         in_flight_max: 100,
-        ..bounds()
+        ..connection_limits()
     };
     let mut client = connect_over(limits, SharedLimits::new(10, 10, 8 << 20), 1 << 20);
     let frames: Vec<_> = (0..12).map(|id| padded(id, 64 << 10)).collect();
     client.write(&frames.concat()).await;
     let handler = client.handler.clone();
-    let next_task = tokio::spawn(async move { handler.taken.lock().len() });
+    let next_task = tokio::spawn(async move { handler.received.lock().len() });
     assert_eq!(next_task.await.unwrap(), 4);
-    client.handler.has_taken(12).await;
+    client.handler.wait_for_requests(12).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn responses_are_written_in_order_while_a_later_request_waits_to_be_queued() {
-    let mut client = connect(bounds());
+    let mut client = connect(connection_limits());
     let handler = client.handler.clone();
     client.send(1).await;
     client.send(2).await;
-    handler.has_taken(2).await;
+    handler.wait_for_requests(2).await;
     let saturated = handler.queue.lock().await;
     client.send(3).await;
     client.send(4).await;
-    handler.has_taken(3).await;
+    handler.wait_for_requests(3).await;
     for id in [3, 2, 1] {
         handler.release(id);
     }
     for id in [1, 2] {
-        let answered = tokio::time::timeout(Duration::from_secs(1), client.answered());
-        assert_eq!(answered.await, Ok(id));
+        let next_response = tokio::time::timeout(Duration::from_secs(1), client.next_response());
+        assert_eq!(next_response.await, Ok(id));
     }
-    assert_eq!(*handler.taken.lock(), [1, 2, 3]);
+    assert_eq!(*handler.received.lock(), [1, 2, 3]);
     drop(saturated);
-    assert_eq!(client.answered().await, 3);
-    handler.has_taken(4).await;
+    assert_eq!(client.next_response().await, 3);
+    handler.wait_for_requests(4).await;
 }

@@ -33,7 +33,7 @@ pub(super) async fn check_security(context: &MirrorContext, source: &Source) -> 
     report(
         "quotas",
         admin
-            .quotas()
+            .describe_quotas()
             .await
             .map(|quotas| to_export(quotas.len()))
             .map_err(Into::into),
@@ -224,7 +224,7 @@ async fn login_findings(admin: &Admin) -> Result<Vec<String>, AdminError> {
         .brokers
         .first()
         .map(|broker| broker.id);
-    let settings = admin.broker_settings(broker).await?;
+    let settings = admin.describe_broker_configs(broker).await?;
     let value = |name: &str| {
         settings
             .iter()

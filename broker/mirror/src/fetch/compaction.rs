@@ -67,7 +67,7 @@ async fn copy_if_stale(
     let mut current = current.clone()?;
     // Kafka 2.7.0 returns no setting if it is asked for several (KAFKA-12235).
     if current.is_empty() {
-        let all = Box::pin(sync.source.client.admin().topic_settings(name)).await?;
+        let all = Box::pin(sync.source.client.admin().describe_topic_configs(name)).await?;
         current.extend(all.into_iter().filter_map(|s| Some((s.name, s.value?))));
     }
     let is_stale = || {

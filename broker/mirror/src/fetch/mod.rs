@@ -67,7 +67,7 @@ pub async fn run(context: Arc<MirrorContext>, link: Arc<Link>) {
                     .for_each(|partition| partition.progress.lock().on_failure(error.clone())),
             }
         }
-        sleep(context.registry.pause(CHECK_INTERVAL)).await;
+        sleep(context.registry.scan_interval(CHECK_INTERVAL)).await;
     }
 }
 

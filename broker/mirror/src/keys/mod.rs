@@ -65,7 +65,7 @@ pub async fn run(context: Arc<MirrorContext>, link: Arc<Link>) {
             CHECK_INTERVAL
         };
         *link.key_comparison_error.lock() = failure;
-        sleep(context.registry.pause(pause)).await;
+        sleep(context.registry.scan_interval(pause)).await;
     }
 }
 

@@ -142,7 +142,8 @@ impl Source {
 
     /// All topics that any broker has, and the reason if that may not be everything.
     pub async fn survey_topics(&self) -> Result<(SourceTopics, Option<String>)> {
-        let (response, unheard) = Box::pin(raw::metadata_of_all(&self.client, None)).await?;
+        let (response, unheard) =
+            Box::pin(raw::metadata_from_all_brokers(&self.client, None)).await?;
         Ok((self.topics_of(response)?, describe_unheard(&unheard)))
     }
 
@@ -154,7 +155,8 @@ impl Source {
     async fn confirmed_metadata(&self, names: Option<&[&str]>) -> Result<MetadataResponse> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let (response, unheard) = Box::pin(raw::metadata_of_all(&self.client, names)).await?;
+            let (response, unheard) =
+                Box::pin(raw::metadata_from_all_brokers(&self.client, names)).await?;
             self.check_cluster(&response)?;
             match describe_unheard(&unheard) {
                 None => return Ok(response),
@@ -197,7 +199,8 @@ impl Source {
 
     /// `None` if no broker that responds has the topic. The inner error is the source's refusal to tell.
     pub async fn topic_id(&self, name: &str) -> Result<Result<Option<Uuid>>> {
-        let (response, _) = Box::pin(raw::metadata_of_all(&self.client, Some(&[name]))).await?;
+        let (response, _) =
+            Box::pin(raw::metadata_from_all_brokers(&self.client, Some(&[name]))).await?;
         self.check_cluster(&response)?;
         Ok(id_of(&response))
     }
@@ -211,7 +214,7 @@ impl Source {
         if partitions.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let found = Box::pin(self.client.admin().offsets(partitions, at)).await?;
+        let found = Box::pin(self.client.admin().list_offsets(partitions, at)).await?;
         Ok(found
             .into_iter()
             .filter_map(|at| Some(((at.topic, at.partition), at.offset?)))

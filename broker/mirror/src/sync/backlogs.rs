@@ -76,12 +76,12 @@ impl<'a> GroupBacklog<'a> {
             return Ok(Vec::new());
         }
         let admin = local.client.admin();
-        let settings = Box::pin(admin.group_settings(group)).await?;
+        let settings = Box::pin(admin.describe_group_configs(group)).await?;
         let starts_at_earliest = settings.iter().any(|setting| {
             setting.name == "share.auto.offset.reset"
                 && setting.value.as_deref() == Some("earliest")
         });
-        let started = Box::pin(admin.group_offsets(group)).await?;
+        let started = Box::pin(admin.list_group_offsets(group)).await?;
         let skipped = unread.into_iter().filter_map(|(at, _)| {
             let here = started
                 .iter()

@@ -90,7 +90,7 @@ pub async fn local_positions(
                 .any(|(_, owner)| *owner == OffsetOwner::Unknown)
         {
             let source = context.reconnect(&link, kept.take()).await?;
-            for theirs in Box::pin(source.client.admin().group_offsets(&name)).await? {
+            for theirs in Box::pin(source.client.admin().list_group_offsets(&name)).await? {
                 let key = (theirs.topic, theirs.partition);
                 if offsets.get(&key).is_some_and(|(at, owner)| {
                     *owner == OffsetOwner::Unknown && at.offset <= theirs.offset
@@ -346,7 +346,7 @@ impl GroupCopier<'_> {
                 return Ok(Vec::new());
             }
         }
-        let mut offsets = match self.source.client.admin().group_offsets(name).await {
+        let mut offsets = match self.source.client.admin().list_group_offsets(name).await {
             Err(error)
                 if !is_listed
                     && error.kafka_code() == Some(ErrorCode::GroupAuthorizationFailed) =>

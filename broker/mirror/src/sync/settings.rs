@@ -4,7 +4,7 @@ use crate::error::{MirrorError, Result};
 use logd_base::config::topic::{
     TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE, TopicConfig,
 };
-use logd_client_core::TopicSetting;
+use logd_client_core::TopicConfigEntry;
 use logd_cluster::Topic;
 use logd_proto::collect::CollectBTree;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,9 +54,9 @@ pub struct MirrorSettings {
 }
 
 impl MirrorSettings {
-    pub fn of(mut source: Vec<TopicSetting>) -> Result<Self> {
+    pub fn of(mut source: Vec<TopicConfigEntry>) -> Result<Self> {
         let has_difference = source.iter().any(|setting| {
-            setting.name == TIMESTAMP_DIFFERENCE && setting.is_own && setting.value.is_some()
+            setting.name == TIMESTAMP_DIFFERENCE && setting.is_override && setting.value.is_some()
         });
         // Kafka 3 shows its successors as unlimited while it applies. As overrides they would hide it.
         source.retain(|setting| {
@@ -65,10 +65,10 @@ impl MirrorSettings {
             !(has_difference && is_successor && limit == Some(i64::MAX))
         });
         let mut settings = Self::default();
-        for TopicSetting {
+        for TopicConfigEntry {
             name,
             value,
-            is_own,
+            is_override: is_own,
             ..
         } in source
         {
@@ -173,12 +173,12 @@ mod tests {
 
     #[test]
     fn unlimited_defaults_do_not_hide_the_timestamp_limit_of_kafka_3() {
-        let setting = |name: &str, value: i64, is_own| TopicSetting {
+        let setting = |name: &str, value: i64, is_own| TopicConfigEntry {
             name: name.to_owned(),
             value: Some(value.to_string()),
-            is_own,
+            is_override: is_own,
             default: None,
-            default_source: logd_client_core::SettingSource::Default,
+            default_source: logd_client_core::ConfigSource::Default,
         };
         let source = vec![
             setting(TIMESTAMP_AFTER, i64::MAX, false),

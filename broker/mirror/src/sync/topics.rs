@@ -143,7 +143,7 @@ impl TopicSync<'_> {
     }
 
     async fn settings(&self, name: &str, findings: &mut Vec<Finding>) -> Result<MirrorSettings> {
-        let source = Box::pin(self.source.client.admin().topic_settings(name)).await?;
+        let source = Box::pin(self.source.client.admin().describe_topic_configs(name)).await?;
         let settings = MirrorSettings::of(source)?;
         if !settings.omitted.is_empty() {
             findings.push(finding(
@@ -327,11 +327,11 @@ impl TopicSync<'_> {
                 .get(&topic.name, mirror.source_id.0)?;
             let admin = self.context.local.client.admin();
             // An unfinished copy holds a compacted mirror back, so one that this cluster refuses must not begin.
-            Box::pin(admin.alter_topic_settings(&topic.name, &changes, true)).await?;
+            Box::pin(admin.alter_topic_configs(&topic.name, &changes, true)).await?;
             recorded = stored_while_applying(&mirror.settings, &changes);
             self.store_settings(topic, &mirror.settings, &recorded)
                 .await?;
-            Box::pin(admin.alter_topic_settings(&topic.name, &changes, false)).await?;
+            Box::pin(admin.alter_topic_configs(&topic.name, &changes, false)).await?;
         }
         self.store_settings(topic, &recorded, &settings.copied)
             .await

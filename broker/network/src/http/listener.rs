@@ -83,14 +83,14 @@ async fn accept(
     mut suspended: watch::Receiver<bool>,
 ) {
     let for_handshakes = site.clone();
-    let mut arrivals = tls::accept(socket, site.name(), move |socket, peer| {
+    let mut accepted = tls::accept(socket, site.name(), move |socket, peer| {
         handshake(socket, peer, for_handshakes.clone())
     });
     let (mut tasks, mut open) = (JoinSet::new(), Vec::new());
     let mut closing = watch::Sender::new(false);
     loop {
         let (stream, address) = tokio::select! {
-            Some(arrival) = arrivals.recv() => arrival,
+            Some(arrival) = accepted.recv() => arrival,
             _ = draining.changed() => break,
             Ok(()) = suspended.changed() => {
                 if *suspended.borrow_and_update() {
@@ -123,7 +123,7 @@ async fn accept(
         let task = tasks.spawn(serving);
         open.push(OpenConnection { task, activity });
     }
-    drop(arrivals);
+    drop(accepted);
     closing.send_replace(true);
     while tasks.join_next().await.is_some() {}
 }

@@ -42,12 +42,12 @@ pub enum AppendError {
     OutsideTransaction { producer_id: i64 },
     #[error("transaction coordinator epoch {found} is fenced, the current one is {current}")]
     OutdatedCoordinator { found: i32, current: i32 },
-    #[error("min.insync.replicas is {wanted}, but the ISR has {there} replica(s)")]
-    TooFewReplicas { wanted: i64, there: usize },
+    #[error("min.insync.replicas is {required}, but the ISR has {in_sync} replica(s)")]
+    TooFewReplicas { required: i64, in_sync: usize },
     #[error(
-        "the batch is written, but min.insync.replicas is {wanted} and the ISR has {there} replica(s)"
+        "the batch is written, but min.insync.replicas is {required} and the ISR has {in_sync} replica(s)"
     )]
-    WrittenByTooFew { wanted: i64, there: usize },
+    TooFewReplicasAfterAppend { required: i64, in_sync: usize },
     #[error(
         "the partition has one voting replica, and the topic no longer accepts a single copy; start the other broker, or let the restore finish"
     )]
@@ -98,7 +98,7 @@ impl AppendError {
             | AppendError::ReadOnlyMirror
             | AppendError::OutsideTransaction { .. }
             | AppendError::OutdatedCoordinator { .. }
-            | AppendError::WrittenByTooFew { .. } => false,
+            | AppendError::TooFewReplicasAfterAppend { .. } => false,
         }
     }
 }

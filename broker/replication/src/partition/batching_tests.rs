@@ -1,6 +1,6 @@
 //! What batches share on the write path, and what each costs.
 
-use super::tests::{numbered, pumping, working_disk};
+use super::tests::{idempotent_batch, spawn_pump, working_disk};
 use super::*;
 use crate::raft::{Countdown, seed_randomness};
 use crate::test_support::open_on;
@@ -22,7 +22,10 @@ async fn run_until_idle() {
 }
 
 async fn append(partition: &Partition, sequence: i32) -> PendingAppend {
-    let pending = partition.writer().append(numbered(9, sequence)).await;
+    let pending = partition
+        .writer()
+        .append(idempotent_batch(9, sequence))
+        .await;
     run_until_idle().await;
     pending.unwrap()
 }
@@ -84,13 +87,13 @@ async fn one_failed_or_deferred_batch_ends_the_countdown() {
 #[tokio::test(start_paused = true)]
 async fn an_abort_does_not_hide_the_outcome_of_a_proposal() {
     let (disk, partition) = open_paused().await;
-    let proposal = numbered(9, 0).proposal();
+    let proposal = idempotent_batch(9, 0).proposal();
     let mut pending = partition.raft().propose(proposal).await.unwrap();
-    let refusal = pending.refusal();
+    let status = pending.status();
     partition.writer().abort_writes();
-    assert!((&mut pending).now_or_never().is_none() && !refusal.is_certain());
-    let _pump = pumping(&disk);
-    assert!(pending.await.is_ok() && refusal.was_applied());
+    assert!((&mut pending).now_or_never().is_none() && !status.was_rejected());
+    let _pump = spawn_pump(&disk);
+    assert!(pending.await.is_ok() && status.was_applied());
 }
 
 #[test]
@@ -99,7 +102,9 @@ fn queueing_and_committing_a_batch_allocates_little() {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();
     let (disk, partition) = runtime.block_on(open_paused());
-    let batches: Vec<_> = (0..BATCHES).map(|sequence| numbered(9, sequence)).collect();
+    let batches: Vec<_> = (0..BATCHES)
+        .map(|sequence| idempotent_batch(9, sequence))
+        .collect();
     let (countdown, _entered) = (Countdown::default(), runtime.enter());
     let allocations = allocation_counter::measure(|| {
         for batch in batches {
@@ -146,7 +151,7 @@ async fn batches_share_rounds_only_while_the_scheduler_is_busy() {
         }
         assert_eq!(log_ends.len(), rounds, "{log_ends:?}");
         assert_eq!(log_ends.first(), Some(&1), "an idle partition never waits");
-        let _pump = pumping(&disk);
+        let _pump = spawn_pump(&disk);
         for (batch, offset) in batches.into_iter().zip(0..) {
             assert_eq!(batch.await.unwrap().base_offset, offset);
         }
@@ -168,13 +173,18 @@ async fn a_collection_ends_early_and_is_never_overtaken() {
         match cause {
             "deadline" => tokio::time::sleep(Duration::from_millis(100)).await,
             "flush" => partition.raft().proposals.flush().await,
-            "urgent" => drop(partition.raft().propose(numbered(10, 0).proposal()).await),
+            "urgent" => drop(
+                partition
+                    .raft()
+                    .propose(idempotent_batch(10, 0).proposal())
+                    .await,
+            ),
             _ => {
                 for sequence in 2..3_000 {
                     batches.push(
                         partition
                             .writer()
-                            .append(numbered(9, sequence))
+                            .append(idempotent_batch(9, sequence))
                             .await
                             .unwrap(),
                     );
@@ -185,7 +195,7 @@ async fn a_collection_ends_early_and_is_never_overtaken() {
         }
         run_until_idle().await;
         assert_eq!(partition.offsets().log_end, log_end, "{cause}");
-        let _pump = pumping(&disk);
+        let _pump = spawn_pump(&disk);
         for (batch, offset) in batches.into_iter().zip(0..) {
             assert_eq!(batch.await.unwrap().base_offset, offset, "{cause}");
         }
@@ -198,15 +208,17 @@ async fn a_new_term_refuses_collected_batches_even_if_their_request_has_gone() {
     set_scheduler_busy(true);
     let _in_flight = append(&partition, 0).await;
     let term = partition.leadership().term;
-    let collected = partition.writer.propose(numbered(9, 1).proposal(), term);
-    let refusal = collected.await.unwrap().refusal();
+    let collected = partition
+        .writer
+        .propose(idempotent_batch(9, 1).proposal(), term);
+    let status = collected.await.unwrap().status();
     let resume_disk = async {
         run_until_idle().await;
-        let _pump = pumping(&disk);
+        let _pump = spawn_pump(&disk);
     };
-    let (transfer, ()) = tokio::join!(partition.raft().hand_over(2), resume_disk);
+    let (transfer, ()) = tokio::join!(partition.raft().transfer_leadership(2), resume_disk);
     assert!(transfer.is_err() && partition.leadership().term > term);
-    assert!(refusal.is_certain());
+    assert!(status.was_rejected());
     assert_eq!(partition.offsets().log_end, 1);
 }
 
@@ -216,7 +228,7 @@ async fn waiting_for_the_commit_includes_collected_batches() {
     let (disk, partition) = open_paused().await;
     set_scheduler_busy(true);
     let _batches = [append(&partition, 0).await, append(&partition, 1).await];
-    let _pump = pumping(&disk);
+    let _pump = spawn_pump(&disk);
     assert!(partition.wait_until_committed(Duration::from_secs(1)).await);
     assert_eq!(partition.offsets().high_watermark, 2);
 }

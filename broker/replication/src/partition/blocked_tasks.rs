@@ -1,7 +1,7 @@
 //! The storage tasks of a broker that cannot proceed: the one source of their metric, log lines and admin API.
 
 use super::blockage::{Blockage, BlockageCause, NORMAL_WAIT, StorageTask};
-use super::registry::Registry;
+use super::registry::PartitionRegistry;
 use crate::raft::ProposeError;
 use logd_storage::{Disk, DiskHealth};
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub struct BlockedTask {
 
 /// Sorted by task and cause. Does no I/O. `metadata_error` is from the compaction of the metadata log.
 pub fn list_blocked_tasks(
-    registry: &Registry,
+    registry: &PartitionRegistry,
     disk: &Disk,
     metadata_error: Option<ProposeError>,
 ) -> Vec<BlockedTask> {

@@ -18,7 +18,7 @@ pub enum DeleteRecordsError {
     #[error("offset {offset} is not within 0..={high_watermark}, which is what is committed")]
     OffsetOutOfRange { offset: i64, high_watermark: i64 },
     #[error("the topic's cleanup.policy is `compact` alone")]
-    KeptByPolicy,
+    CompactOnly,
     #[error("the records may or may not be deleted")]
     Unknown,
     #[error("the partition has stopped: {0}")]
@@ -45,7 +45,7 @@ impl Partition {
         }
         let config = self.replica.config();
         if config.is_compacted() && !config.deletes() {
-            return Err(DeleteRecordsError::KeptByPolicy);
+            return Err(DeleteRecordsError::CompactOnly);
         }
         let now = self.replica.offsets();
         let high_watermark = now.high_watermark;
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn trap_30_the_log_begins_where_it_was_told_and_never_earlier_again() {
+    async fn the_log_start_moves_forward_and_never_back() {
         let (_dir, partition) = with_records(5).await;
         assert_eq!(
             partition.delete_records(3, &Default::default()).await,
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn trap_30_what_is_not_committed_cannot_be_deleted() {
+    async fn what_is_not_committed_cannot_be_deleted() {
         let (_dir, partition) = with_records(2).await;
         for offset in [-2, 3, i64::MAX] {
             let refused = partition.delete_records(offset, &Default::default()).await;
@@ -178,16 +178,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn trap_30_a_topic_that_is_only_compacted_keeps_its_records() {
+    async fn a_topic_that_is_only_compacted_keeps_its_records() {
         let (_dir, partition) = with_records(2).await;
         for (policy, deleted) in [
-            ("compact", Err(DeleteRecordsError::KeptByPolicy)),
+            ("compact", Err(DeleteRecordsError::CompactOnly)),
             ("", Ok(1)),
             ("compact,delete", Ok(1)),
         ] {
-            let asked = BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
-            let asked = TopicConfig::parse(&asked).unwrap();
-            partition.reconfigure(&asked, &TopicDefaults::default());
+            let settings = BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
+            let settings = TopicConfig::parse(&settings).unwrap();
+            partition.reconfigure(&settings, &TopicDefaults::default());
             assert_eq!(
                 partition.delete_records(1, &Default::default()).await,
                 deleted,

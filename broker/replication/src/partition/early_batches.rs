@@ -55,7 +55,7 @@ impl EarlyBatches {
     }
 
     /// Moves a partition's batches to its sequencer.
-    pub fn hand_over(&mut self, partition: &Partition) {
+    pub fn move_to_sequencer(&mut self, partition: &Partition) {
         let keys = [
             TopicKey::Id(partition.topic_id()),
             TopicKey::named(partition.topic()),
@@ -77,8 +77,8 @@ impl EarlyBatches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::Registry;
-    use crate::partition::tests::{numbered, produce, produce_with_retries};
+    use crate::partition::PartitionRegistry;
+    use crate::partition::tests::{idempotent_batch, produce, produce_with_retries};
 
     const UNTRACKED: i64 = i64::MAX;
 
@@ -86,7 +86,10 @@ mod tests {
     async fn a_batch_does_not_overtake_one_that_came_before_the_replica_was_open() {
         for (by_name, later_batches) in [(false, 0), (true, 0), (true, BATCHES_MAX)] {
             let (_dir, partition) = crate::test_support::open().await;
-            let (registry, header) = (Registry::default(), numbered(UNTRACKED, 4).header);
+            let (registry, header) = (
+                PartitionRegistry::default(),
+                idempotent_batch(UNTRACKED, 4).header,
+            );
             match by_name {
                 true => registry.note_batch_of_unknown_topic(partition.topic(), 0, &header),
                 false => registry.note_early_batch(partition.topic_id(), 0, &header),
@@ -95,10 +98,14 @@ mod tests {
                 registry.note_batch_of_unknown_topic("other", 0, &header);
             }
             registry.insert(partition.clone());
-            assert!(produce(&partition, numbered(UNTRACKED, 5)).await.is_err());
+            assert!(
+                produce(&partition, idempotent_batch(UNTRACKED, 5))
+                    .await
+                    .is_err()
+            );
             for (first, offset) in [(4, 0), (5, 1)] {
                 let (_, appended) =
-                    produce_with_retries(&partition, numbered(UNTRACKED, first)).await;
+                    produce_with_retries(&partition, idempotent_batch(UNTRACKED, first)).await;
                 assert_eq!(appended.unwrap().base_offset, offset);
             }
         }

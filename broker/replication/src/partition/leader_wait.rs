@@ -22,13 +22,13 @@ const TOTAL_WAIT: Duration = ELECTION_WAIT.saturating_add(LEASE_WAIT);
 #[derive(Debug, Default)]
 pub struct LeaderWait {
     began: OnceLock<Instant>,
-    has_asked_majority: AtomicBool,
+    needed_confirmation: AtomicBool,
 }
 
 impl LeaderWait {
     /// Whether a majority had to be asked. The request should then call `begin_confirmation` for its other partitions.
     pub fn has_needed_confirmation(&self) -> bool {
-        self.has_asked_majority.load(Ordering::Relaxed)
+        self.needed_confirmation.load(Ordering::Relaxed)
     }
 
     pub(super) async fn for_election(&self, elected: impl Future<Output = ()>) {
@@ -44,7 +44,7 @@ impl LeaderWait {
         &self,
         confirmed: impl Future<Output = T>,
     ) -> Option<T> {
-        self.has_asked_majority.store(true, Ordering::Relaxed);
+        self.needed_confirmation.store(true, Ordering::Relaxed);
         let now = Instant::now();
         let deadline = (now + LEASE_WAIT).min(*self.began.get().unwrap_or(&now) + TOTAL_WAIT);
         let outcome = match now < deadline {

@@ -87,7 +87,7 @@ impl LeaderLease {
     /// elected without waiting for the lease to expire.
     pub fn is_transferring(&self) -> bool {
         let role = &self.replica.raft.role;
-        role.is_serving() && role.heir().is_some()
+        role.is_serving() && role.transferee().is_some()
     }
 
     /// Waits while this leader transfers its leadership. Until the successor has flushed its vote and asked for theirs, the
@@ -184,7 +184,7 @@ impl LeaderLease {
         let (raft, me) = (&self.replica.raft, self.replica.id);
         let term = raft.role.serving_term()?;
         // The order matters: the counter rises before a lease that had expired becomes valid again.
-        let is_confirmed = raft.is_alone()
+        let is_confirmed = raft.is_only_voter()
             || (raft.has_majority(|voter| voter == me || is_granted(voter))
                 && raft.role.is_confirmed(term, expirations()));
         is_confirmed.then_some(term)
@@ -210,9 +210,13 @@ impl LeaderLease {
     }
 
     fn spawn_confirmation(&self, term: u64, expirations: u64) -> Confirmation {
-        let asked = self.replica.raft.confirm_leadership(CONFIRM_TIMEOUT);
+        let confirmation = self.replica.raft.confirm_leadership(CONFIRM_TIMEOUT);
         let role = self.replica.raft.role.clone();
-        tokio::spawn(async move { asked.await.map(|()| role.set_confirmed(term, expirations)) })
+        tokio::spawn(async move {
+            confirmation
+                .await
+                .map(|()| role.set_confirmed(term, expirations))
+        })
     }
 
     /// `wait` may give up on the confirmation, which then continues in the background.
@@ -221,7 +225,7 @@ impl LeaderLease {
         F: Future<Output = Option<<Confirmation as Future>::Output>>,
     {
         let raft = &self.replica.raft;
-        if raft.is_alone() {
+        if raft.is_only_voter() {
             return raft.is_serving();
         }
         // Read before the majority is asked: an expiration during the round trip makes the next caller ask again.

@@ -58,7 +58,7 @@ pub use blockage::{Blockage, BlockageCause, StorageTask};
 pub use blocked_tasks::{BlockedTask, list_blocked_tasks};
 pub use compaction::{
     GarbageError, GarbageSurvey, IsGarbage, LogCleaner, Settings as CompactionSettings,
-    keep as keep_compacted,
+    run_periodically as run_compaction,
 };
 pub use cursor::{ReplayCursor, ReplayCursors, StandbyState};
 pub use delete_records::DeleteRecordsError;
@@ -75,11 +75,11 @@ pub use read::{
     RecordBatches, RemoteBatches, RemoteLog, RemoteRead, RemoteStorage, ServedBy, TimeOffset,
     TimeQuery,
 };
-pub use registry::{Registry, TopicReplicas};
+pub use registry::{PartitionRegistry, TopicReplicas};
 pub use replica::{Leadership, LogOffsets, MirrorPhase, NodeOf, epoch_of};
-pub use retention::keep as keep_retention;
-pub use scrub::keep as keep_scrubbed;
-pub use state::{Clock, Expiration, OpenTransaction, PartitionState, TrackedProducerIds};
+pub use retention::run_periodically as run_retention;
+pub use scrub::run_periodically as run_scrubber;
+pub use state::{Clock, OpenTransaction, PartitionState, ProducerExpiration, TrackedProducerIds};
 pub use subscribers::{ReadConditions, ReadyQueue, ScanSchedule, Subscribers};
 pub use tier::{LocalTier, RestoredLog, promote_survivor};
 pub use timestamps::{LogPosition, record_timestamps};
@@ -92,7 +92,8 @@ pub use write_meter::{WriteMeter, WriteRate};
 use crate::config::topic::{TopicConfig, TopicDefaults};
 use crate::metrics::{self, TopicTraffic};
 use crate::raft::{
-    DiskId, Group, GroupSpec, Links, OnRole, OpenError, Outlook, ProposeError, Timers,
+    DiskId, ElectionState, ElectionTimers, GroupLinks, GroupSpec, OnRole, OpenError, ProposeError,
+    RaftGroup,
 };
 use bytes::Bytes;
 use logd_proto::Uuid;
@@ -138,18 +139,18 @@ pub struct PartitionSpec {
     /// How often the partition was recovered by force.
     pub generation: u32,
     /// The term of the last forced recovery or failover; 0 if there was none.
-    pub begins: u64,
+    pub recovery_term: u64,
     /// The leader epochs of this topic are above this one.
     pub epochs_after: i32,
     /// The partition holds the broker's own records, which a full disk must still accept.
     pub internal: bool,
     pub leases: Arc<dyn PeerLeases>,
-    pub timers: Timers,
-    pub links: Links,
+    pub timers: ElectionTimers,
+    pub links: GroupLinks,
     pub on_role: OnRole,
     pub config: Arc<TopicConfig>,
     /// Returns the current time after which an idle producer is forgotten.
-    pub producer_expiration_ms: Expiration,
+    pub producer_expiration_ms: ProducerExpiration,
     pub tracked_producer_ids: TrackedProducerIds,
     pub clock: Clock,
 }
@@ -194,14 +195,15 @@ impl Partition {
         let group = GroupSpec {
             name: format!("{}-{}", spec.topic, spec.index),
             replica: spec.replica,
-            founders: (spec.bootstraps && spec.floor == 0).then(|| spec.initial_voters.clone()),
+            bootstrap_voters: (spec.bootstraps && spec.floor == 0)
+                .then(|| spec.initial_voters.clone()),
             stamp: Arc::new(move |batch, base_offset, term| {
                 stamp_batch(batch, base_offset, epoch_of(term, spec.epochs_after))
             }),
             timers: spec.timers,
             floor: spec.floor,
             generation: spec.generation,
-            begins: spec.begins,
+            recovery_term: spec.recovery_term,
             client_data: !spec.internal,
             links: spec.links,
             on_role: Arc::new(move |role| {
@@ -222,7 +224,7 @@ impl Partition {
             spec.tracked_producer_ids,
         );
         let replica = Arc::new(LocalReplica {
-            raft: Group::open(group, log.clone(), state).await?,
+            raft: RaftGroup::open(group, log.clone(), state).await?,
             topic: spec.topic,
             index: spec.index,
             id: spec.replica,
@@ -280,7 +282,7 @@ impl Partition {
     }
 
     /// The Raft group. Use the partition's method where both have one: changes of the leader or the voters must pause appends.
-    pub fn raft(&self) -> &Group<PartitionState> {
+    pub fn raft(&self) -> &RaftGroup<PartitionState> {
         &self.replica.raft
     }
 
@@ -306,15 +308,15 @@ impl Partition {
 
     /// Applies the topic's own settings, and the broker's defaults for the others. False if nothing
     /// changes. Data that is already written stays as it is.
-    pub fn reconfigure(&self, wanted: &TopicConfig, defaults: &TopicDefaults) -> bool {
+    pub fn reconfigure(&self, configured: &TopicConfig, defaults: &TopicDefaults) -> bool {
         let now = self.config();
-        let other = !now.asks_as(wanted) || now.defaults() != defaults;
-        if other {
-            let next = Arc::new(wanted.over(defaults));
+        let has_changed = !now.asks_as(configured) || now.defaults() != defaults;
+        if has_changed {
+            let next = Arc::new(configured.over(defaults));
             self.replica.log.set_options(next.log_options());
             *self.replica.config.write() = next;
         }
-        other
+        has_changed
     }
 
     pub fn offsets(&self) -> LogOffsets {
@@ -364,19 +366,19 @@ impl Partition {
 
     /// The idempotent producers that have written lately, by id, and their transactions.
     pub fn active_producers(&self) -> Vec<(ActiveProducer, ProducerTransaction)> {
-        self.raft().with_owner(PartitionState::active)
+        self.raft().with_state(PartitionState::active)
     }
 
     /// The open transaction that holds back the last stable offset.
     pub fn first_open(&self) -> Option<OpenTransaction> {
         match self.replica.progress.first_open() {
             i64::MAX => None,
-            _ => self.raft().with_owner(PartitionState::first_open),
+            _ => self.raft().with_state(PartitionState::first_open),
         }
     }
 
     pub fn producers(&self) -> usize {
-        self.raft().with_owner(|r| r.producers().len())
+        self.raft().with_state(|r| r.producers().len())
     }
 
     pub fn cursors(&self) -> &ReplayCursors {
@@ -396,17 +398,17 @@ impl Partition {
 
     /// This replica's state for an election. One whose standby is loading reports itself as fresh,
     /// so that a failover prefers any other replica with an equally long log.
-    pub fn outlook(&self) -> Outlook {
-        let mut outlook = self.raft().outlook();
-        outlook.fresh |= self.standby_state() == StandbyState::Loading;
-        outlook
+    pub fn election_state(&self) -> ElectionState {
+        let mut election_state = self.raft().election_state();
+        election_state.fresh |= self.standby_state() == StandbyState::Loading;
+        election_state
     }
 
     pub async fn wait_for_leader(&self) {
         let mut changes = self.raft().role_changes();
         loop {
             changes.mark_unchanged();
-            if self.outlook().leader.is_some() || changes.changed().await.is_err() {
+            if self.election_state().leader.is_some() || changes.changed().await.is_err() {
                 return;
             }
         }
@@ -430,7 +432,7 @@ impl Partition {
     /// # Errors
     /// If the group is initialized already, or has stopped.
     pub async fn bootstrap(&self) -> Result<(), ProposeError> {
-        self.raft().found_late(self.initial_voters.clone()).await
+        self.raft().bootstrap(self.initial_voters.clone()).await
     }
 
     /// # Errors
@@ -462,7 +464,7 @@ impl Partition {
         self.check_no_transfer()?;
         self.wait_until_committed(DRAIN_TIMEOUT).await;
         self.check_successor(successor).await?;
-        let mut transfer = std::pin::pin!(self.raft().hand_over(successor));
+        let mut transfer = std::pin::pin!(self.raft().transfer_leadership(successor));
         if let Ok(outcome) = tokio::time::timeout(REDIRECT_DELAY, &mut transfer).await {
             return outcome;
         }
@@ -471,7 +473,7 @@ impl Partition {
     }
 
     async fn check_successor(&self, successor: DiskId) -> Result<(), ProposeError> {
-        match self.raft().can_succeed(successor).await {
+        match self.raft().can_be_successor(successor).await {
             true => Ok(()),
             false => Err(ProposeError::ChangeRefused(format!(
                 "replica {successor} is not a voter that is in sync and has free disk space"
@@ -480,7 +482,7 @@ impl Partition {
     }
 
     fn check_no_transfer(&self) -> Result<(), ProposeError> {
-        match self.raft().role.heir() {
+        match self.raft().role.transferee() {
             Some(successor) => Err(ProposeError::ChangeRefused(format!(
                 "the leadership is being transferred to replica {successor}"
             ))),
@@ -517,7 +519,12 @@ impl Partition {
     /// Why the partition cannot be written, and perhaps not read, until an operator repairs it: its
     /// group has stopped, or its files are damaged and no other replica can rebuild them.
     pub fn offline_reason(&self) -> Option<String> {
-        let damage = || self.replica.log.fenced().filter(|_| self.raft().is_alone());
+        let damage = || {
+            self.replica
+                .log
+                .fenced()
+                .filter(|_| self.raft().is_only_voter())
+        };
         let stopped = self.raft().failure();
         stopped.or_else(|| damage().map(|damage| damage.to_string()))
     }

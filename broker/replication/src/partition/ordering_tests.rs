@@ -80,7 +80,7 @@ fn produce(
     });
     let client = ProducerConnection {
         connection: ([127, 0, 0, 1], 9).into(),
-        waits_for_all: true,
+        acks_all: true,
         retry_behavior: RetryBehavior::Standard,
     };
     let batch = valid(batch.build().unwrap());
@@ -147,13 +147,13 @@ async fn history(seed: u64) -> Vec<(BatchId, Response)> {
             16 => requests.pop().iter().for_each(|(_, task)| task.abort()),
             17 => sleep(Duration::from_secs(rng.pick(&[1, 31, 61]))).await,
             18 => {
-                let pump = super::tests::pumping(&disk);
+                let pump = super::tests::spawn_pump(&disk);
                 sleep(Duration::from_millis(23)).await;
-                partition.raft().hand_over(2).await.unwrap_err();
-                partition.raft().take_over().await.unwrap();
+                partition.raft().transfer_leadership(2).await.unwrap_err();
+                partition.raft().campaign().await.unwrap();
                 partition
                     .raft()
-                    .serving(Duration::from_secs(9))
+                    .wait_until_serving(Duration::from_secs(9))
                     .await
                     .unwrap();
                 pump.abort();
@@ -162,7 +162,7 @@ async fn history(seed: u64) -> Vec<(BatchId, Response)> {
         }
         sleep(Duration::from_millis(10)).await;
     }
-    let pump = super::tests::pumping(&disk);
+    let pump = super::tests::spawn_pump(&disk);
     let mut responses = Vec::new();
     for (batch, task) in requests {
         responses.push((batch, task.await.unwrap()));

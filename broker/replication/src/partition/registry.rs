@@ -59,7 +59,7 @@ impl ReplicaTable {
 }
 
 #[derive(Debug, Default)]
-pub struct Registry {
+pub struct PartitionRegistry {
     early_batches: Mutex<EarlyBatches>,
     replicas: RwLock<ReplicaTable>,
     /// Partitions that should be here and cannot be opened, and why.
@@ -70,7 +70,7 @@ pub struct Registry {
     scanned: AtomicU64,
 }
 
-impl Registry {
+impl PartitionRegistry {
     pub fn get(&self, topic: &Uuid, index: i32) -> Option<Arc<Partition>> {
         self.replicas
             .read()
@@ -117,8 +117,8 @@ impl Registry {
     }
 
     /// The pause between two scans of all partitions: `least`, or longer if there are many.
-    pub fn pause(&self, least: Duration) -> Duration {
-        pause(self.len(), least)
+    pub fn scan_interval(&self, least: Duration) -> Duration {
+        scan_interval(self.len(), least)
     }
 
     /// Whether this replica is still open, and was not replaced by another of the same partition.
@@ -150,7 +150,7 @@ impl Registry {
     }
 
     /// The partitions that belong here but cannot serve until they are repaired, with the reasons.
-    pub fn in_trouble(&self) -> Vec<(Uuid, i32, String)> {
+    pub fn offline_partitions(&self) -> Vec<(Uuid, i32, String)> {
         let open = self.all().into_iter();
         let open = open.filter_map(|p| Some((p.topic_id(), p.index(), p.offline_reason()?)));
         let mut all: Vec<_> = open.collect();
@@ -187,7 +187,7 @@ impl Registry {
         let key = (partition.topic_id(), partition.index());
         self.failed.write().remove(&key);
         let mut early = self.early_batches.lock();
-        early.hand_over(&partition);
+        early.move_to_sequencer(&partition);
         partition.replica.progress.subscribers.set_closed(false);
         let mut replicas = self.replicas.write();
         if let Some(remote) = self.remote.get() {
@@ -241,7 +241,7 @@ impl Registry {
     }
 }
 
-fn pause(partitions: usize, least: Duration) -> Duration {
+fn scan_interval(partitions: usize, least: Duration) -> Duration {
     let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
     least.max(PAUSE_PER_PARTITION.saturating_mul(partitions))
 }
@@ -251,10 +251,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_partitions_are_looked_at_as_often_as_wanted_and_many_more_seldom() {
+    fn the_scan_interval_grows_with_the_number_of_partitions() {
         let least = Duration::from_secs(2);
-        assert_eq!(pause(0, least), least);
-        assert_eq!(pause(1_000, least), least);
-        assert_eq!(pause(4_000, least), Duration::from_secs(8));
+        assert_eq!(scan_interval(0, least), least);
+        assert_eq!(scan_interval(1_000, least), least);
+        assert_eq!(scan_interval(4_000, least), Duration::from_secs(8));
     }
 }

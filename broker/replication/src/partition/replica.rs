@@ -3,7 +3,7 @@
 use super::blockage::Blockages;
 use super::state::{CommitProgress, LOG_START, PartitionState};
 use crate::config::topic::TopicConfig;
-use crate::raft::{DiskId, Group, Proposal, ProposeError, Role};
+use crate::raft::{DiskId, Proposal, ProposeError, RaftGroup, Role};
 use bytes::Bytes;
 use logd_storage::{Disk, Log};
 use parking_lot::RwLock;
@@ -88,7 +88,7 @@ pub(super) struct LocalReplica {
     pub blockages: Blockages,
     pub disk: Disk,
     pub log: Log,
-    pub raft: Group<PartitionState>,
+    pub raft: RaftGroup<PartitionState>,
     pub progress: Arc<CommitProgress>,
 }
 
@@ -134,7 +134,7 @@ impl LocalReplica {
     pub async fn move_log_start(&self, start: i64) -> Result<(), ProposeError> {
         let payload = Bytes::copy_from_slice(&start.to_be_bytes());
         let proposal = Proposal::control(LOG_START, payload);
-        self.raft.propose_seldom(proposal).await.map(drop)
+        self.raft.propose_and_wait(proposal).await.map(drop)
     }
 }
 

@@ -9,7 +9,7 @@ mod diagnosis;
 use super::blockage::{Blockage, BlockageCause, StorageTask};
 use super::replica::LocalReplica;
 use super::state::Clock;
-use super::{Partition, Registry};
+use super::{Partition, PartitionRegistry};
 use crate::raft::ProposeError;
 use logd_base::blocking::run_blocking;
 use logd_storage::SegmentInfo;
@@ -25,15 +25,19 @@ const RETAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Applies every topic's retention periodically, until it is dropped. A shorter interval takes
 /// effect immediately.
-pub async fn keep(registry: Arc<Registry>, mut every: watch::Receiver<Duration>, clock: Clock) {
+pub async fn run_periodically(
+    registry: Arc<PartitionRegistry>,
+    mut interval: watch::Receiver<Duration>,
+    clock: Clock,
+) {
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            let due = begun + *every.borrow_and_update();
+            let due = started + *interval.borrow_and_update();
             tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(due) => break,
-                Ok(()) = every.changed() => {}
+                Ok(()) = interval.changed() => {}
             }
         }
         for partition in registry.all() {
@@ -45,7 +49,7 @@ pub async fn keep(registry: Arc<Registry>, mut every: watch::Receiver<Duration>,
 }
 
 async fn retain_and_diagnose(
-    registry: &Registry,
+    registry: &PartitionRegistry,
     partition: &Arc<Partition>,
     now_ms: i64,
 ) -> Option<Blockage> {
@@ -81,7 +85,7 @@ impl Partition {
     pub async fn retain(&self, now_ms: i64) -> Result<(), ProposeError> {
         let (log, at) = (self.replica.log.clone(), Instant::now().into_std());
         // Followers track the ages of segments too, because the next leader needs them.
-        if let Err(error) = run_blocking(move || log.look_at_ages(now_ms, at)).await {
+        if let Err(error) = run_blocking(move || log.update_segment_ages(now_ms, at)).await {
             warn!(topic = self.replica.topic, partition = self.replica.index, %error, "records without a time do not expire yet");
         }
         // A mirror follows its source's log start: its own segments differ, and its settings may be stale.
@@ -153,7 +157,7 @@ mod tests {
     #[tokio::test]
     async fn a_replica_that_is_deleted_during_a_round_is_no_failure() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, registry) = (disk_at(dir.path()), Registry::default());
+        let (disk, registry) = (disk_at(dir.path()), PartitionRegistry::default());
         let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
         registry.insert(partition.clone());
         partition.raft().close().await;

@@ -1,6 +1,6 @@
 //! Late retries and missing first batches, against real logs and leader changes.
 
-use super::tests::{numbered, produce, produce_with_retries, valid};
+use super::tests::{idempotent_batch, produce, produce_with_retries, valid};
 use super::*;
 use crate::test_support::trio::Trio;
 use crate::test_support::{disk_at, open, open_on};
@@ -13,8 +13,8 @@ fn is_out_of_order(outcome: &Result<Appended, AppendError>) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_recognizes_a_late_retry_by_its_content() {
     let trio = Trio::open().await;
-    let stamped = |now_ms| valid(with_log_append_time(&numbered(9, 1).bytes, now_ms));
-    for batch in [numbered(9, 0), stamped(70), numbered(8, 0)] {
+    let stamped = |now_ms| valid(with_log_append_time(&idempotent_batch(9, 1).bytes, now_ms));
+    for batch in [idempotent_batch(9, 0), stamped(70), idempotent_batch(8, 0)] {
         produce(&trio.leader, batch).await.unwrap();
     }
     while trio.leader.raft().members().lag(2) > 0 {
@@ -22,9 +22,12 @@ async fn a_new_leader_recognizes_a_late_retry_by_its_content() {
     }
     let leader = trio.transfer_to_second().await;
     for first in 2..8 {
-        produce(leader, numbered(9, first)).await.unwrap();
+        produce(leader, idempotent_batch(9, first)).await.unwrap();
     }
-    for (retry, original) in [(numbered(9, 0), (0, Some(5))), (stamped(90), (1, Some(70)))] {
+    for (retry, original) in [
+        (idempotent_batch(9, 0), (0, Some(5))),
+        (stamped(90), (1, Some(70))),
+    ] {
         let found = produce(leader, retry).await.unwrap();
         assert_eq!((found.base_offset, found.duplicate_of), original);
     }
@@ -45,7 +48,11 @@ async fn an_original_is_found_in_the_segments_after_a_restart() {
     let disk = disk_at(dir.path());
     let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
     for first in 0..5_000 {
-        partition.writer().append(numbered(9, first)).await.unwrap();
+        partition
+            .writer()
+            .append(idempotent_batch(9, first))
+            .await
+            .unwrap();
     }
     let mut large = BatchBuilder::new();
     (0..9_000).for_each(|_| large.push(5, None, None, &[]).unwrap());
@@ -58,7 +65,9 @@ async fn an_original_is_found_in_the_segments_after_a_restart() {
     disk.close().unwrap();
     let partition = open_on(disk_at(dir.path()), Arc::new(|| 0)).await;
     for first in [0, 2_500, 4_990] {
-        let found = produce(&partition, numbered(9, first)).await.unwrap();
+        let found = produce(&partition, idempotent_batch(9, first))
+            .await
+            .unwrap();
         assert_eq!(found.base_offset, i64::from(first));
     }
 }
@@ -66,19 +75,19 @@ async fn an_original_is_found_in_the_segments_after_a_restart() {
 #[tokio::test]
 async fn deleting_records_excuses_no_gap() {
     let (_dir, partition) = open().await;
-    produce(&partition, numbered(9, 0)).await.unwrap();
+    produce(&partition, idempotent_batch(9, 0)).await.unwrap();
     assert_eq!(
         partition.delete_records(1, &Default::default()).await,
         Ok(1)
     );
     for (producer_id, next) in [(9, 1), (8, 0)] {
         let (retries, early) =
-            produce_with_retries(&partition, numbered(producer_id, next + 1)).await;
+            produce_with_retries(&partition, idempotent_batch(producer_id, next + 1)).await;
         assert!(
             retries == 5 && is_out_of_order(&early),
             "{retries}: {early:?}"
         );
-        produce(&partition, numbered(producer_id, next))
+        produce(&partition, idempotent_batch(producer_id, next))
             .await
             .unwrap();
     }
@@ -88,20 +97,24 @@ async fn deleting_records_excuses_no_gap() {
 async fn a_gap_that_a_forced_recovery_leaves_is_reported() {
     let trio = Trio::open().await;
     let survivor = &trio.others[1].1;
-    produce(&trio.leader, numbered(9, 0)).await.unwrap();
+    produce(&trio.leader, idempotent_batch(9, 0)).await.unwrap();
     while survivor.offsets().log_end < 1 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    trio.wires.cut.write().insert(3);
+    trio.network.unreachable.write().insert(3);
     survivor.raft().close().await;
-    produce(&trio.leader, numbered(9, 1)).await.unwrap();
-    crate::raft::force_alone(&survivor.replica.log, 3, 1_000)
+    produce(&trio.leader, idempotent_batch(9, 1)).await.unwrap();
+    crate::raft::force_single_voter(&survivor.replica.log, 3, 1_000)
         .await
         .unwrap();
     let alone =
-        crate::test_support::trio::open_on(survivor.replica.disk.clone(), 3, &trio.wires).await;
-    alone.raft().serving(Duration::from_secs(20)).await.unwrap();
+        crate::test_support::trio::open_on(survivor.replica.disk.clone(), 3, &trio.network).await;
+    alone
+        .raft()
+        .wait_until_serving(Duration::from_secs(20))
+        .await
+        .unwrap();
     assert!(is_out_of_order(
-        &produce_with_retries(&alone, numbered(9, 2)).await.1
+        &produce_with_retries(&alone, idempotent_batch(9, 2)).await.1
     ));
 }

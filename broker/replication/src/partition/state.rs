@@ -12,7 +12,7 @@ use super::producer::{
 };
 use super::subscribers::Subscribers;
 use super::write_meter::WriteMeter;
-use crate::raft::{Apply, Committed, ControlKind, EntryKind, Proposal};
+use crate::raft::{CommittedEntry, ControlKind, EntryKind, Proposal, StateMachine};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logd_proto::record_batch::{BatchHeader, Marker};
 use logd_storage::{EntryId, Log};
@@ -43,7 +43,7 @@ pub const EXPIRE_PRODUCERS: ControlKind = ControlKind::new(6);
 
 /// How often idle producers are expired while batches arrive, like Kafka's
 /// `producer.id.expiration.check.interval.ms`.
-const EXPIRE_EVERY_MS: i64 = 600_000;
+const EXPIRATION_CHECK_INTERVAL_MS: i64 = 600_000;
 
 /// Layout versions of a captured state: the second one has transactions, and is written only where there are any.
 const STATE_VERSION: u8 = 1;
@@ -61,7 +61,7 @@ const STATE_WITH_FORGOTTEN_PRODUCERS: u8 = 6;
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// Returns the current `producer.id.expiration.ms`.
-pub type Expiration = Arc<dyn Fn() -> i64 + Send + Sync>;
+pub type ProducerExpiration = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// The producers that a partition cannot have forgotten without recording it, asked each time.
 pub type TrackedProducerIds = Arc<dyn Fn() -> Range<i64> + Send + Sync>;
@@ -219,7 +219,7 @@ pub struct PartitionState {
     producers: ProducerStates,
     transactions: TransactionStates,
     clock: Clock,
-    producer_expiration_ms: Expiration,
+    producer_expiration_ms: ProducerExpiration,
     tracked_producer_ids: TrackedProducerIds,
     /// When idle producers are expired next.
     expire_at_ms: i64,
@@ -232,7 +232,7 @@ impl PartitionState {
         log: Log,
         progress: Arc<CommitProgress>,
         clock: Clock,
-        producer_expiration_ms: Expiration,
+        producer_expiration_ms: ProducerExpiration,
         tracked_producer_ids: TrackedProducerIds,
     ) -> Self {
         // Keep everything above the log start offset, even if it has left the Raft log.
@@ -283,7 +283,7 @@ impl PartitionState {
         active.map(|p| (p, self.transactions.of(p.id))).collect()
     }
 
-    fn apply_batch(&mut self, entry: &Committed<'_>) -> io::Result<()> {
+    fn apply_batch(&mut self, entry: &CommittedEntry<'_>) -> io::Result<()> {
         let first = if entry.head.is_empty() {
             entry.body
         } else {
@@ -307,16 +307,16 @@ impl PartitionState {
         // Publish this before the high watermark. Then no reader passes a transaction that has just
         // begun, and a task that waits for a marker sees its effect.
         let end = entry.base_offset + i64::from(entry.records);
-        self.tell_transactions(end);
+        self.publish_transactions(end);
         self.progress.advance(end);
         Ok(())
     }
 
-    fn apply_producer(&mut self, entry: &Committed<'_>, header: &BatchHeader) {
+    fn apply_producer(&mut self, entry: &CommittedEntry<'_>, header: &BatchHeader) {
         let (id, epoch) = (header.producer_id, header.producer_epoch);
         let is_transactional = header.attributes.is_transactional();
         let now = (self.clock)();
-        self.expire(now);
+        self.expire_if_due(now);
         if let Some(sequence) = BatchSequence::of(header) {
             let (offset, timestamp) = (entry.base_offset, header.max_timestamp);
             self.producers.record(sequence, offset, timestamp, now);
@@ -325,12 +325,12 @@ impl PartitionState {
             self.producers.fence(id, epoch, entry.base_offset, now);
         }
         if is_transactional {
-            self.transactions.wrote(id, entry.base_offset);
+            self.transactions.on_batch(id, entry.base_offset);
         }
     }
 
     /// Applies a transaction marker, and ignores other control batches.
-    fn apply_marker(&mut self, entry: &Committed<'_>, header: &BatchHeader) {
+    fn apply_marker(&mut self, entry: &CommittedEntry<'_>, header: &BatchHeader) {
         let batch = Bytes::from([&entry.head[..], &entry.body[..]].concat());
         if let Some(marker) = Marker::read(&batch)
             && header.producer_id >= 0
@@ -342,7 +342,7 @@ impl PartitionState {
             } else {
                 self.producers
                     .fence(id, epoch, entry.base_offset, (self.clock)());
-                self.transactions.ended(id, marker.coordinator_epoch);
+                self.transactions.on_marker(id, marker.coordinator_epoch);
             }
         }
     }
@@ -360,8 +360,11 @@ impl PartitionState {
     }
 
     /// Publishes the first unstable offset, for a log that is applied up to `end`.
-    fn tell_transactions(&self, end: i64) {
-        let (first, any) = (self.transactions.first_open(end), self.transactions.any());
+    fn publish_transactions(&self, end: i64) {
+        let (first, any) = (
+            self.transactions.first_open(end),
+            self.transactions.has_had_transactions(),
+        );
         let first = first.unwrap_or(i64::MAX);
         self.progress.has_transactions.store(any, Ordering::Release);
         if self.progress.first_open.swap(first, Ordering::AcqRel) < first {
@@ -369,11 +372,11 @@ impl PartitionState {
         }
     }
 
-    fn forget(&mut self, now_ms: i64, silence_ms: i64) {
+    fn forget_idle_producers(&mut self, now_ms: i64, expiration_ms: i64) {
         self.producers.set_format(ProducerFormat::Compact);
         self.has_unlogged_expirations |=
             self.producers
-                .expire(now_ms, silence_ms, &self.transactions);
+                .expire(now_ms, expiration_ms, &self.transactions);
         self.transactions.retain(|id| self.producers.knows(id));
     }
 
@@ -382,7 +385,7 @@ impl PartitionState {
         if !self.producers.is_oversized(&self.transactions) {
             return;
         }
-        self.forget(self.now_ms(), (self.producer_expiration_ms)());
+        self.forget_idle_producers(self.now_ms(), (self.producer_expiration_ms)());
         let before = self.producers.len();
         self.producers.evict_earliest(&self.transactions);
         self.transactions.retain(|id| self.producers.knows(id));
@@ -417,16 +420,16 @@ impl PartitionState {
         self.producers
             .expire_below(payload.try_get_i64()?, &self.transactions);
         self.has_unlogged_expirations = false;
-        self.forget(self.now_ms(), (self.producer_expiration_ms)());
+        self.forget_idle_producers(self.now_ms(), (self.producer_expiration_ms)());
         Ok(())
     }
 
     /// Limits the state of a replica that gets batches, whatever its leader does.
-    fn expire(&mut self, now_ms: i64) {
+    fn expire_if_due(&mut self, now_ms: i64) {
         if now_ms >= self.expire_at_ms {
-            let silence_ms = (self.producer_expiration_ms)();
-            self.forget(now_ms, silence_ms);
-            let wait = silence_ms.min(EXPIRE_EVERY_MS);
+            let expiration_ms = (self.producer_expiration_ms)();
+            self.forget_idle_producers(now_ms, expiration_ms);
+            let wait = expiration_ms.min(EXPIRATION_CHECK_INTERVAL_MS);
             self.expire_at_ms = now_ms.saturating_add(wait);
         }
     }
@@ -439,7 +442,7 @@ impl PartitionState {
             )
         })?;
         self.raise_log_start(to);
-        self.forget((self.clock)(), (self.producer_expiration_ms)());
+        self.forget_idle_producers((self.clock)(), (self.producer_expiration_ms)());
         Ok(())
     }
 
@@ -465,16 +468,16 @@ impl PartitionState {
         Ok(())
     }
 
-    fn apply_mirror_skip(&mut self, entry: &Committed<'_>) {
+    fn apply_mirror_skip(&mut self, entry: &CommittedEntry<'_>) {
         let end = entry.base_offset + i64::from(entry.records);
         let is_deleted = entry.body[..] == [1];
         if is_deleted {
             // Their markers may be among the skipped offsets.
             for (producer_id, _) in self.transactions.open().collect::<Vec<_>>() {
-                self.transactions.ended(producer_id, -1);
+                self.transactions.on_marker(producer_id, -1);
             }
         }
-        self.tell_transactions(end);
+        self.publish_transactions(end);
         self.progress.advance(end);
         if is_deleted {
             self.raise_log_start(end);
@@ -510,8 +513,8 @@ impl PartitionState {
     }
 }
 
-impl Apply for PartitionState {
-    fn apply(&mut self, entry: Committed<'_>) -> io::Result<Bytes> {
+impl StateMachine for PartitionState {
+    fn apply(&mut self, entry: CommittedEntry<'_>) -> io::Result<Bytes> {
         match entry.kind {
             EntryKind::Data => self.apply_batch(&entry)?,
             EntryKind::Control(LOG_START) => self.apply_log_start(entry.body)?,
@@ -528,12 +531,12 @@ impl Apply for PartitionState {
         Ok(Bytes::new())
     }
 
-    fn is_elected(&mut self) {
-        self.transactions.count_from_now();
+    fn on_elected(&mut self) {
+        self.transactions.mark_complete();
     }
 
     fn term_began(&mut self, _term: u64, end_offset: i64) {
-        self.tell_transactions(end_offset);
+        self.publish_transactions(end_offset);
         self.progress.advance(end_offset);
     }
 
@@ -565,7 +568,7 @@ impl Apply for PartitionState {
         self.transactions = transactions;
         self.has_unlogged_expirations = high_watermark > log_start;
         self.keep_storable();
-        self.tell_transactions(high_watermark);
+        self.publish_transactions(high_watermark);
         self.raise_log_start(log_start);
         self.progress.advance(high_watermark);
         Ok(())
@@ -617,14 +620,14 @@ pub(super) fn encode(
     if producers.format() == ProducerFormat::Compact {
         out.put_u8(STATE_WITH_COMPACT_PRODUCERS);
     }
-    out.put_u8(match transactions.any() {
+    out.put_u8(match transactions.has_had_transactions() {
         true => STATE_WITH_TRANSACTIONS,
         false => STATE_VERSION,
     });
     out.put_i64(high_watermark);
     out.put_i64(log_start);
     producers.encode(&mut out);
-    if transactions.any() {
+    if transactions.has_had_transactions() {
         transactions.encode(&mut out);
     }
     out.freeze()
@@ -725,7 +728,7 @@ mod tests {
     fn a_stored_transaction_must_begin_below_the_high_watermark() {
         let (producers, mut transactions) =
             (ProducerStates::default(), TransactionStates::default());
-        transactions.wrote(7, 10);
+        transactions.on_batch(7, 10);
         let reload =
             |high_watermark| decode(encode(None, high_watermark, 0, &producers, &transactions));
         assert!(reload(11).is_ok());

@@ -154,8 +154,8 @@ impl Subscribers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::Registry;
-    use crate::partition::tests::{numbered, produce};
+    use crate::partition::PartitionRegistry;
+    use crate::partition::tests::{idempotent_batch, produce};
 
     #[test]
     fn a_wide_reader_scans_seldom_unless_it_names_a_rack() {
@@ -187,7 +187,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_commit_a_trim_a_role_change_and_a_removal_each_reach_the_reader() {
-        let (registry, queue) = (Registry::default(), ReadyQueue::new());
+        let (registry, queue) = (PartitionRegistry::default(), ReadyQueue::new());
         let (_dir, partition) = crate::test_support::open().await;
         registry.insert(partition.clone());
         let subscribe = |token| partition.reader().subscribe(&queue, token);
@@ -196,7 +196,7 @@ mod tests {
             queue.take()
         };
         subscribe(1);
-        produce(&partition, numbered(9, 0)).await.unwrap();
+        produce(&partition, idempotent_batch(9, 0)).await.unwrap();
         assert_eq!(woken().await, [1].into());
         subscribe(2);
         partition.replica.move_log_start(1).await.unwrap();

@@ -2,14 +2,16 @@
 
 use super::manifest::Manifest;
 use super::producer::{ProducerStates, TransactionStates};
-use super::read::load_row;
+use super::read::load_index_entry;
 use super::replica::{LocalReplica, epoch_of};
 use super::state::{self, TIERED};
 use super::{RemoteLog, RemoteStorage};
-use crate::raft::{DiskId, ForceError, Proposal, ProposeError, force_alone_saying, replace_log};
+use crate::raft::{
+    DiskId, ForceError, Proposal, ProposeError, force_single_voter_with, replace_log,
+};
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchHeader, HEADER_BYTES, patched_header};
-use logd_storage::{Entry, EntryId, Incoming, Kind, Log, ReadError, SegmentInfo};
+use logd_storage::{Entry, EntryId, IncomingFiles, Log, LogEntryKind, ReadError, SegmentInfo};
 use prost::Message;
 use std::io;
 use std::ops::Range;
@@ -44,22 +46,22 @@ impl LocalTier<'_> {
 
     /// Loads the index pages that [`Self::bytes_from`] needs for an offset, without blocking the runtime.
     pub async fn prefetch_index(&self, offset: i64) {
-        load_row(&self.0.log, offset).await;
+        load_index_entry(&self.0.log, offset).await;
     }
 
     /// The size of the local batches from an offset on.
     pub fn bytes_from(&self, offset: i64) -> u64 {
-        let Some(row) = self.0.log.row_at_offset(offset) else {
+        let Some(index_entry) = self.0.log.entry_at_offset(offset) else {
             return 0;
         };
         let later = self
             .segments()
             .into_iter()
-            .filter(|s| s.next_offset > row.base_offset);
+            .filter(|s| s.next_offset > index_entry.base_offset);
         later
             .map(|s| s.bytes)
             .sum::<u64>()
-            .saturating_sub(row.position)
+            .saturating_sub(index_entry.position)
     }
 
     /// Compaction has not touched this replica's records from this offset on.
@@ -87,7 +89,7 @@ impl LocalTier<'_> {
     pub async fn propose(&self, manifest: &Manifest) -> Result<(), ProposeError> {
         self.0
             .raft
-            .propose_seldom(command(manifest))
+            .propose_and_wait(command(manifest))
             .await
             .map(drop)
     }
@@ -111,9 +113,9 @@ fn continues(log: &Log, manifest: &Manifest, epochs_after: i32) -> Result<bool, 
     }
     // Only committed records are compacted, so a gap is no divergence.
     let epoch = log
-        .rows(end - 1, end, 1)?
+        .index_entries(end - 1, end, 1)?
         .pop()
-        .map(|row| epoch_of(row.term, epochs_after));
+        .map(|index_entry| epoch_of(index_entry.term, epochs_after));
     // A mirrored batch has its source's epoch, and is the same in whichever term it was copied.
     let remote = manifest.last_epoch.filter(|epoch| *epoch > epochs_after);
     Ok(epoch
@@ -126,7 +128,7 @@ fn continues(log: &Log, manifest: &Manifest, epochs_after: i32) -> Result<bool, 
 pub struct RestoredLog {
     pub offsets: Range<i64>,
     pub manifest: Option<Manifest>,
-    pub files: Option<Incoming>,
+    pub files: Option<IncomingFiles>,
     /// Whether the files have transactions. Each must have its marker.
     pub has_transactions: bool,
 }
@@ -192,7 +194,7 @@ pub async fn promote_survivor(
         }
         None => Vec::new(),
     };
-    let term = force_alone_saying(log, disk, term, manifest.as_ref().map(command)).await?;
+    let term = force_single_voter_with(log, disk, term, manifest.as_ref().map(command)).await?;
     append_markers(log, markers, term, epoch_of(term, epochs_after)).await?;
     Ok(term)
 }
@@ -206,7 +208,7 @@ async fn append_markers(log: &Log, markers: Vec<Bytes>, term: u64, epoch: i32) -
         let head = patched_header(&batch, base_offset, epoch).expect("the header was parsed");
         entries.push(Entry {
             id: EntryId { term, index },
-            kind: Kind::Data,
+            kind: LogEntryKind::Data,
             base_offset,
             records: 1,
             max_timestamp: header.max_timestamp,

@@ -1,6 +1,6 @@
 //! Record timestamps across a broker's partitions, for consumer lag in seconds.
 
-use super::Registry;
+use super::PartitionRegistry;
 use logd_proto::Uuid;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -14,7 +14,7 @@ pub type LogPosition = (Uuid, i32, i64);
 /// Looks up the first record at or after each position, in partitions that this broker leads. Returns the position's
 /// index and the record's timestamp, or `None` at the end of the log. Omits what fails or exceeds the time limit.
 pub async fn record_timestamps(
-    registry: &Registry,
+    registry: &PartitionRegistry,
     positions: &[LogPosition],
 ) -> Vec<(usize, Option<i64>)> {
     let deadline = Instant::now() + LOOKUPS_TIMEOUT;

@@ -89,8 +89,8 @@ fn received(outcome: &ReadOutcome, from: i64) -> (Vec<u32>, i64) {
         if header.attributes.is_control() {
             skipped.remove(&header.producer_id);
         } else if !(header.attributes.is_transactional() && skipped.contains(&header.producer_id)) {
-            let wanted = all.iter().map(Result::unwrap).filter(|r| r.offset >= from);
-            numbers.extend(wanted.map(|r| r.value.unwrap().get_u32()));
+            let records_from = all.iter().map(Result::unwrap).filter(|r| r.offset >= from);
+            numbers.extend(records_from.map(|r| r.value.unwrap().get_u32()));
         }
         next = header.next_offset();
         bytes.advance(header.size());
@@ -115,7 +115,7 @@ pub(super) async fn read_all(
 }
 
 #[tokio::test]
-async fn trap_42_readers_of_committed_data_stop_at_what_is_open_and_skip_what_was_aborted() {
+async fn readers_of_committed_data_stop_at_what_is_open_and_skip_what_was_aborted() {
     let (_dir, partition) = open().await;
     records(&partition, PLAIN, -1, &[1]).await;
     let began = records(&partition, 7, 0, &[2, 3]).await;
@@ -142,7 +142,7 @@ async fn trap_42_readers_of_committed_data_stop_at_what_is_open_and_skip_what_wa
 }
 
 #[tokio::test]
-async fn a_read_ends_before_a_transaction_whose_end_has_no_room() {
+async fn a_read_ends_before_a_transaction_whose_marker_does_not_fit() {
     let (_dir, partition) = open().await;
     records(&partition, 7, 0, &[1; 100]).await;
     end(&partition, 7, true).await;
@@ -200,20 +200,20 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 /// The producer of a number, and the index of its transaction.
-pub(super) type Written = (i64, usize);
+pub(super) type TransactionId = (i64, usize);
 
 /// The records by offset, and the outcomes of the completed transactions.
 #[derive(Default)]
-pub(super) struct Story {
-    pub log: BTreeMap<i64, (u32, Written)>,
-    outcomes: HashMap<Written, bool>,
+pub(super) struct History {
+    pub log: BTreeMap<i64, (u32, TransactionId)>,
+    outcomes: HashMap<TransactionId, bool>,
     sequences: HashMap<i64, i32>,
-    rounds: HashMap<i64, usize>,
+    transaction_counts: HashMap<i64, usize>,
     steps: u32,
 }
 
-impl Story {
-    pub async fn go_on(&mut self, partition: &Arc<Partition>, step: Step) {
+impl History {
+    pub async fn apply(&mut self, partition: &Arc<Partition>, step: Step) {
         self.steps += 1;
         match step {
             Step::Write(producer, count) => {
@@ -221,13 +221,16 @@ impl Story {
                 let sequence = self.sequences.entry(producer).or_insert(0);
                 let base = records(partition, producer, *sequence, &numbers).await;
                 *sequence += count as i32;
-                let by = (producer, *self.rounds.entry(producer).or_insert(0));
+                let by = (
+                    producer,
+                    *self.transaction_counts.entry(producer).or_insert(0),
+                );
                 self.log
                     .extend((base..).zip(numbers.into_iter().map(|n| (n, by))));
             }
             Step::End(producer, commits) => {
                 end(partition, producer, commits).await;
-                let round = self.rounds.entry(producer).or_insert(0);
+                let round = self.transaction_counts.entry(producer).or_insert(0);
                 self.outcomes.insert((producer, *round), commits);
                 *round += 1;
             }
@@ -236,30 +239,30 @@ impl Story {
 
     /// The first offset of the oldest open transaction.
     pub fn first_open(&self) -> Option<i64> {
-        let is_open = |by: &Written| by.0 != PLAIN && !self.outcomes.contains_key(by);
+        let is_open = |by: &TransactionId| by.0 != PLAIN && !self.outcomes.contains_key(by);
         let mut open = self.log.iter().filter(|(_, (_, by))| is_open(by));
         open.next().map(|(offset, _)| *offset)
     }
 
     /// The numbers between two offsets that readers of committed data get.
     pub fn committed(&self, between: std::ops::Range<i64>) -> Vec<u32> {
-        let counts = |by: &Written| by.0 == PLAIN || self.outcomes[by];
+        let counts = |by: &TransactionId| by.0 == PLAIN || self.outcomes[by];
         let all = self.log.range(between).filter(|(_, (_, by))| counts(by));
         all.map(|(_, (number, _))| *number).collect()
     }
 }
 
-async fn follow(steps: Vec<Step>, max_bytes: usize) {
+async fn check_steps(steps: Vec<Step>, max_bytes: usize) {
     let (_dir, partition) = open().await;
-    let mut story = Story::default();
+    let mut history = History::default();
     for step in steps {
-        story.go_on(&partition, step).await;
+        history.apply(&partition, step).await;
     }
     let offsets = partition.offsets();
-    let stable = story.first_open().unwrap_or(offsets.high_watermark);
+    let stable = history.first_open().unwrap_or(offsets.high_watermark);
     assert_eq!(offsets.last_stable, stable);
     for from in 0..=stable {
-        let expected = story.committed(from..stable);
+        let expected = history.committed(from..stable);
         assert_eq!(
             read_all(&partition, from, max_bytes).await,
             (expected, stable)
@@ -272,12 +275,12 @@ proptest! {
     #[test]
     fn readers_get_what_was_committed_and_nothing_else(steps in steps(), max_bytes in 1..600_usize) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.unwrap().block_on(follow(steps, max_bytes));
+        runtime.unwrap().block_on(check_steps(steps, max_bytes));
     }
 }
 
 #[tokio::test]
-async fn trap_51_the_end_of_a_transaction_keeps_its_producer_known() {
+async fn the_end_of_a_transaction_keeps_its_producer_known() {
     let (_dir, partition, now) = open_with_clock().await;
     records(&partition, 7, 0, &[1]).await;
     now.store(900, Ordering::Relaxed);
@@ -322,7 +325,7 @@ fn like_a_marker() -> Bytes {
 }
 
 #[tokio::test]
-async fn a_far_end_of_a_transaction_is_looked_for_bit_by_bit() {
+async fn a_distant_marker_is_found_over_several_lookups() {
     let (_dir, partition) = open().await;
     let next = records(&partition, 7, 0, &[1]).await + 1;
     let mut appending = Vec::new();
@@ -422,7 +425,7 @@ async fn a_near_marker_is_found_without_scanning_the_rest_of_the_log() {
 }
 
 #[tokio::test]
-async fn who_ends_transactions_behind_a_part_of_the_log_does_not_count_there() {
+async fn markers_beyond_a_range_do_not_count_towards_its_limit() {
     let (_dir, partition) = open().await;
     for producer in [7, 8, 9] {
         records(&partition, producer, 0, &[1]).await;
@@ -439,7 +442,7 @@ async fn who_ends_transactions_behind_a_part_of_the_log_does_not_count_there() {
     let aborted = partition.reader().aborted_between(0, to, 3).await.unwrap();
     let aborted = aborted.expect("there are few");
     assert_eq!(
-        [(7, 0), (8, 1), (9, 2)].map(|(id, offset)| aborted.has(id, offset)),
+        [(7, 0), (8, 1), (9, 2)].map(|(id, offset)| aborted.contains(id, offset)),
         [true, false, true]
     );
     let too_many = partition.reader().aborted_between(0, to, 1).await.unwrap();

@@ -1,6 +1,6 @@
 //! Tests of a partition with three replicas.
 
-use super::tests::{numbered, produce, valid};
+use super::tests::{idempotent_batch, produce, valid};
 use super::transactions_tests::{PLAIN, end, read_all, records};
 use super::*;
 use crate::raft::Proposal;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Trio {
     async fn wait_for_min_isr(&self, offset: i64) {
@@ -26,7 +26,7 @@ impl Trio {
         let transfer = self.leader.transfer_leadership(2);
         timeout(TIMEOUT, transfer).await.unwrap().unwrap();
         let (_, next) = &self.others[0];
-        next.raft().serving(TIMEOUT).await.unwrap();
+        next.raft().wait_until_serving(TIMEOUT).await.unwrap();
         next
     }
 
@@ -47,13 +47,13 @@ impl Trio {
     }
 }
 
-async fn until(what: &str, so: impl Fn() -> bool) {
-    let looking = async {
-        while !so() {
-            tokio::time::sleep(LOOK_EVERY).await;
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    let polling = async {
+        while !condition() {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(TIMEOUT, looking).await.expect(what);
+    timeout(TIMEOUT, polling).await.expect(what);
 }
 
 fn batch(value: &[u8]) -> ValidBatch {
@@ -62,32 +62,34 @@ fn batch(value: &[u8]) -> ValidBatch {
     valid(batch.build().unwrap())
 }
 
-fn client(waits_for_all: bool) -> ProducerConnection {
+fn client(acks_all: bool) -> ProducerConnection {
     ProducerConnection {
         connection: SocketAddr::from(([127, 0, 0, 1], 1)),
-        waits_for_all,
+        acks_all,
         retry_behavior: RetryBehavior::Standard,
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_unheard_for_a_moment_lets_its_clients_wait_instead_of_refusing_some() {
+async fn writes_wait_for_a_briefly_expired_lease() {
     let trio = Trio::open().await;
     assert_eq!(trio.append(b"zero").await, Ok(0));
-    trio.wires.doubts.store(7, Ordering::Release);
+    trio.network
+        .failing_lease_checks
+        .store(7, Ordering::Release);
     assert_eq!(trio.append(b"one").await, Ok(1));
     assert_eq!(trio.append(b"two").await, Ok(2));
     assert_eq!(
-        trio.wires.doubts.load(Ordering::Acquire),
+        trio.network.failing_lease_checks.load(Ordering::Acquire),
         0,
         "it was unheard"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_stays_unheard_refuses() {
+async fn a_leader_without_a_lease_rejects_writes() {
     let trio = Trio::open().await;
-    *trio.wires.silent.write() = BTreeSet::from([2, 3]);
+    *trio.network.without_lease.write() = BTreeSet::from([2, 3]);
     let refused = trio.append(b"one").await;
     assert!(
         matches!(refused, Err(AppendError::NotLeader { .. })),
@@ -96,14 +98,14 @@ async fn a_leader_that_stays_unheard_refuses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
+async fn min_insync_replicas_of_three_waits_for_all_and_reports_a_missing_one() {
     let trio = Trio::open().await;
-    trio.wants_in_sync("3");
+    trio.set_min_insync_replicas("3");
     assert_eq!(trio.append_for(true, b"one").await, Ok(0));
     trio.wait_for_min_isr(0).await;
 
     // A majority has the batch. The third replica is alive, but slow.
-    trio.wires.cut.write().insert(3);
+    trio.network.unreachable.write().insert(3);
     assert_eq!(trio.append(b"two").await, Ok(1));
     let early = timeout(
         Duration::from_millis(100),
@@ -111,17 +113,17 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
     )
     .await;
     assert!(early.is_err(), "{early:?}");
-    trio.wires.cut.write().clear();
+    trio.network.unreachable.write().clear();
     trio.wait_for_min_isr(1).await;
 
     // The third replica fails while a batch is being replicated.
-    trio.wires.cut.write().insert(3);
+    trio.network.unreachable.write().insert(3);
     assert_eq!(trio.append(b"three").await, Ok(2));
-    trio.wires.silent.write().insert(3);
-    let (wanted, there) = (3, 2);
-    let written = AppendError::WrittenByTooFew { wanted, there };
+    trio.network.without_lease.write().insert(3);
+    let (required, in_sync) = (3, 2);
+    let written = AppendError::TooFewReplicasAfterAppend { required, in_sync };
     assert_eq!(trio.leader.writer().wait_for_min_isr(2).await, Err(written));
-    let too_few = AppendError::TooFewReplicas { wanted, there };
+    let too_few = AppendError::TooFewReplicas { required, in_sync };
     assert_eq!(trio.append_for(true, b"four").await, Err(too_few));
     assert_eq!(trio.append(b"four").await, Ok(3), "it waits for a majority");
 }
@@ -129,8 +131,8 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
 #[tokio::test(flavor = "multi_thread")]
 async fn min_insync_replicas_is_capped_at_the_assigned_replicas_and_not_at_the_live_ones() {
     let trio = Trio::open().await;
-    let too_few = |wanted, there| Err(AppendError::TooFewReplicas { wanted, there });
-    trio.wants_in_sync("5");
+    let too_few = |required, in_sync| Err(AppendError::TooFewReplicas { required, in_sync });
+    trio.set_min_insync_replicas("5");
     trio.leader.writer().set_replication_factor(3);
     assert_eq!(trio.append_for(true, b"one").await, Ok(0));
     trio.wait_for_min_isr(0).await;
@@ -141,7 +143,7 @@ async fn min_insync_replicas_is_capped_at_the_assigned_replicas_and_not_at_the_l
         too_few(4, 3),
         "an assigned replica does not vote"
     );
-    trio.wires.silent.write().insert(3);
+    trio.network.without_lease.write().insert(3);
     for assigned in [3, 1] {
         trio.leader.writer().set_replication_factor(assigned);
         assert_eq!(
@@ -153,14 +155,14 @@ async fn min_insync_replicas_is_capped_at_the_assigned_replicas_and_not_at_the_l
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_goes_by_what_the_topic_wants_now() {
+async fn a_waiting_producer_follows_a_change_of_min_insync_replicas() {
     let trio = Trio::open().await;
-    trio.wants_in_sync("3");
-    trio.wires.cut.write().insert(3);
+    trio.set_min_insync_replicas("3");
+    trio.network.unreachable.write().insert(3);
     assert_eq!(trio.append(b"one").await, Ok(0));
     let leader = trio.leader.clone();
     let waits = tokio::spawn(async move { leader.writer().wait_for_min_isr(0).await });
-    trio.wants_in_sync("2");
+    trio.set_min_insync_replicas("2");
     let synced = timeout(TIMEOUT, waits).await.expect("it ends");
     assert_eq!(synced.unwrap(), Ok(()));
 }
@@ -181,7 +183,7 @@ async fn a_transaction_that_is_open_goes_on_under_the_next_leader() {
 async fn committed_readers_go_on_though_a_recovered_replica_had_only_a_part() {
     let trio = Trio::open().await;
     let (leader, behind) = (&trio.leader, &trio.others[1].1);
-    trio.wires.cut.write().insert(3);
+    trio.network.unreachable.write().insert(3);
     records(leader, 7, 0, &[1]).await;
     let start = end(leader, 7, true).await + 1;
     leader.replica.log.roll();
@@ -194,22 +196,22 @@ async fn committed_readers_go_on_though_a_recovered_replica_had_only_a_part() {
     let compacting = async {
         while leader.replica.log.bounds().purged.is_none() {
             leader.raft().compact().await.unwrap();
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     timeout(TIMEOUT, compacting).await.expect("the log is cut");
     // It gets the snapshot, and not the records that come behind it.
-    trio.wires.full.write().insert(3);
-    trio.wires.cut.write().clear();
+    trio.network.full.write().insert(3);
+    trio.network.unreachable.write().clear();
     let has_snapshot = || behind.offsets().high_watermark == start;
     until("it has a snapshot", has_snapshot).await;
-    trio.wires.cut.write().insert(3);
+    trio.network.unreachable.write().insert(3);
 
     behind.raft().close().await;
-    let forced = crate::raft::force_alone(&behind.replica.log, 3, 1_000).await;
+    let forced = crate::raft::force_single_voter(&behind.replica.log, 3, 1_000).await;
     forced.expect("its log can be written");
-    let alone = open_on(behind.replica.disk.clone(), 3, &trio.wires).await;
-    alone.raft().serving(TIMEOUT).await.unwrap();
+    let alone = open_on(behind.replica.disk.clone(), 3, &trio.network).await;
+    alone.raft().wait_until_serving(TIMEOUT).await.unwrap();
     records(&alone, PLAIN, -1, &[4]).await;
     assert_eq!(read_all(&alone, start, 1).await, (vec![4], start + 1));
 }
@@ -261,20 +263,20 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
     for offset in 0..3 {
         assert_eq!(trio.append(b"value").await, Ok(offset));
     }
-    *trio.wires.full.write() = BTreeSet::from([2, 3]);
+    *trio.network.full.write() = BTreeSet::from([2, 3]);
     assert_eq!(
         trio.leader.delete_records(1, &Default::default()).await,
         Ok(1)
     );
 
     // Also if a record comes behind it.
-    trio.wires.cut.write().extend([2, 3]);
+    trio.network.unreachable.write().extend([2, 3]);
     let start = Bytes::copy_from_slice(&2_i64.to_be_bytes());
     let start = Proposal::control(state::LOG_START, start);
     let deleted = trio.leader.raft().propose(start).await.unwrap();
     let record = Proposal::data(batch(b"value").bytes, 1, 5);
     let mut record = trio.leader.raft().propose(record).await.unwrap();
-    trio.wires.cut.write().clear();
+    trio.network.unreachable.write().clear();
     timeout(TIMEOUT, deleted)
         .await
         .expect("it is committed")
@@ -282,7 +284,7 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
     assert_eq!(trio.leader.offsets().log_start, 2);
     let early = timeout(Duration::from_millis(300), &mut record).await;
     assert!(early.is_err(), "there is no room for it: {early:?}");
-    trio.wires.full.write().clear();
+    trio.network.full.write().clear();
     let taken = timeout(TIMEOUT, record).await.expect("there is room");
     assert_eq!(taken.unwrap().base_offset, 3);
 
@@ -290,7 +292,7 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
         trio.leader.raft().members().lag(2) == 0
     })
     .await;
-    *trio.wires.full.write() = BTreeSet::from([1, 2, 3]);
+    *trio.network.full.write() = BTreeSet::from([1, 2, 3]);
     trio.transfer_to_second().await;
 }
 
@@ -298,7 +300,7 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_asks_for_a_retry_when_a_batch_overtakes_one_that_the_previous_leader_lost() {
     let trio = Trio::open().await;
-    produce(&trio.leader, numbered(9, 0)).await.unwrap();
+    produce(&trio.leader, idempotent_batch(9, 0)).await.unwrap();
     until("it has them all", || {
         trio.leader.raft().members().lag(2) == 0
     })
@@ -306,14 +308,14 @@ async fn a_new_leader_asks_for_a_retry_when_a_batch_overtakes_one_that_the_previ
     let leader = trio.transfer_to_second().await;
     let mut offsets = Vec::new();
     for (producer_id, missing) in [(9, 1), (8, 0)] {
-        let early = produce(leader, numbered(producer_id, missing + 1)).await;
+        let early = produce(leader, idempotent_batch(producer_id, missing + 1)).await;
         let retry = AppendError::RetryInOrder {
             producer_id,
             missing,
         };
         assert_eq!(early, Err(retry));
         for first in [missing, missing + 1] {
-            let appended = produce(leader, numbered(producer_id, first)).await;
+            let appended = produce(leader, idempotent_batch(producer_id, first)).await;
             offsets.push(appended.unwrap().base_offset);
         }
     }
@@ -332,9 +334,9 @@ async fn the_new_leader_of_an_empty_partition_waits_for_a_producers_first_batch(
         producer_id: 9,
         missing: 0,
     };
-    assert_eq!(produce(leader, numbered(9, 1)).await, Err(retry));
+    assert_eq!(produce(leader, idempotent_batch(9, 1)).await, Err(retry));
     for first in [0, 1] {
-        let appended = produce(leader, numbered(9, first)).await.unwrap();
+        let appended = produce(leader, idempotent_batch(9, first)).await.unwrap();
         assert_eq!(appended.base_offset, i64::from(first));
     }
 }
@@ -342,30 +344,30 @@ async fn the_new_leader_of_an_empty_partition_waits_for_a_producers_first_batch(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_without_headroom_catches_up_only_when_it_has_some() {
     let trio = Trio::open().await;
-    trio.wires.without_headroom.write().insert(3);
+    trio.network.without_headroom.write().insert(3);
     assert_eq!(trio.append(b"value").await, Ok(0));
     let follower = &trio.others[1].1;
     let has_record = || follower.offsets().log_end == 1;
     let early = timeout(Duration::from_millis(300), until("it has it", has_record));
     assert!(early.await.is_err());
-    trio.wires.without_headroom.write().clear();
+    trio.network.without_headroom.write().clear();
     until("it has it", has_record).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_follower_that_lacks_records_is_not_made_the_leader() {
     let trio = Trio::open().await;
-    let (leader, wires) = (&trio.leader, &trio.wires);
-    wires.full.write().insert(3);
+    let (leader, network) = (&trio.leader, &trio.network);
+    network.full.write().insert(3);
     assert_eq!(trio.append(b"value").await, Ok(0));
     let until_refused = async {
-        while leader.raft().can_succeed(3).await {
-            tokio::time::sleep(LOOK_EVERY).await;
+        while leader.raft().can_be_successor(3).await {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     timeout(TIMEOUT, until_refused).await.expect("it is full");
-    let handed = leader.transfer_leadership(3).await;
-    let refused = handed.expect_err("it could not take over").to_string();
+    let transfer = leader.transfer_leadership(3).await;
+    let refused = transfer.expect_err("it could not take over").to_string();
     assert!(refused.contains("free disk space"), "{refused}");
     assert_eq!(trio.append(b"value").await, Ok(1));
 }
@@ -373,10 +375,10 @@ async fn a_full_follower_that_lacks_records_is_not_made_the_leader() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
     let trio = Trio::open().await;
-    let (leader, wires) = (&trio.leader, &trio.wires);
+    let (leader, network) = (&trio.leader, &trio.network);
     assert_eq!(trio.append(b"value").await, Ok(0));
-    *wires.full.write() = BTreeSet::from([2, 3]);
-    wires.spare.store(true, Ordering::Release);
+    *network.full.write() = BTreeSet::from([2, 3]);
+    network.has_reserve.store(true, Ordering::Release);
     // The leader accepts this batch before it learns that the followers are full.
     let mut taken = BatchBuilder::new().producer(7, 0, 0).transactional();
     taken.push(5, None, Some(b"value"), &[]).unwrap();
@@ -385,7 +387,7 @@ async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
         .append(valid(taken.build().unwrap()))
         .await
         .unwrap();
-    until("it is told", || leader.raft().lacks_room()).await;
+    until("it is told", || leader.raft().majority_lacks_space()).await;
     assert_eq!(trio.append(b"value").await, Err(AppendError::DiskFull));
     let marker = Marker {
         commits: true,
@@ -398,17 +400,17 @@ async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
             .append_in_epoch(leader.leadership().epoch, marker, WriteClass::Essential);
     let ended = timeout(TIMEOUT, marker).await.expect("it is committed");
     assert_eq!(ended, Ok(2));
-    assert_eq!(taken.await.map(|there| there.base_offset), Ok(1));
+    assert_eq!(taken.await.map(|appended| appended.base_offset), Ok(1));
     assert_eq!(leader.offsets().last_stable, 3);
 
     // One follower with free space is enough. Its heartbeats report that.
-    wires.full.write().remove(&2);
-    let exchange = wires.exchanges.read()[&1].clone();
-    let has_room = || {
-        exchange.keeps_up(2);
-        !leader.raft().lacks_room()
+    network.full.write().remove(&2);
+    let router = network.routers.read()[&1].clone();
+    let has_space = || {
+        router.on_disk_healthy(2);
+        !leader.raft().majority_lacks_space()
     };
-    until("there is room", has_room).await;
+    until("there is room", has_space).await;
     assert_eq!(trio.append(b"value").await, Ok(3));
 }
 
@@ -418,13 +420,19 @@ async fn the_lease_ends_when_a_leadership_transfer_begins() {
     let epoch = trio.leader.leadership().epoch;
     let confirmed = async {
         while !trio.leader.lease().confirm_epoch(epoch).await {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     timeout(TIMEOUT, confirmed).await.expect("a lease");
     // The old leader does not learn of the election.
-    trio.wires.cut.write().insert(1);
-    assert!(trio.leader.raft().hand_over(2).now_or_never().is_none());
+    trio.network.unreachable.write().insert(1);
+    assert!(
+        trio.leader
+            .raft()
+            .transfer_leadership(2)
+            .now_or_never()
+            .is_none()
+    );
     assert!(!trio.leader.lease().confirm_epoch(epoch).await);
     assert!(
         trio.leader
@@ -449,26 +457,32 @@ async fn a_snapshot_of_the_leases_needs_a_majority_and_a_confirmation_and_asks_n
     };
     assert_eq!(at(&[2, 3], 0), None, "no majority has confirmed it yet");
     assert!(lease.confirm_epoch(epoch).await);
-    trio.wires.silent.write().extend([2, 3]);
+    trio.network.without_lease.write().extend([2, 3]);
     assert_eq!(
         [at(&[2], 0), at(&[], 0), at(&[9], 0), at(&[2], 1)],
         [Some(epoch), None, None, None]
     );
-    trio.wires.cut.write().insert(1);
-    assert!(trio.leader.raft().hand_over(2).now_or_never().is_none());
+    trio.network.unreachable.write().insert(1);
+    assert!(
+        trio.leader
+            .raft()
+            .transfer_leadership(2)
+            .now_or_never()
+            .is_none()
+    );
     assert_eq!(at(&[2, 3], 0), None, "a transfer has begun");
 }
 
 #[tokio::test]
 async fn a_leader_takes_a_batch_after_any_time_without_appends() {
     let trio = Trio::open().await;
-    let first = produce(&trio.leader, numbered(9, 0)).await.unwrap();
+    let first = produce(&trio.leader, idempotent_batch(9, 0)).await.unwrap();
     for (pauses, seconds) in [(30, 1), (1, 40 * 24 * 3_600)] {
         for _ in 0..pauses {
             tokio::time::pause();
             tokio::time::advance(Duration::from_secs(seconds)).await;
             tokio::time::resume();
-            let duplicate = produce(&trio.leader, numbered(9, 0)).await.unwrap();
+            let duplicate = produce(&trio.leader, idempotent_batch(9, 0)).await.unwrap();
             assert_eq!(duplicate.base_offset, first.base_offset);
         }
         assert!(trio.append(b"new").await.is_ok());
@@ -483,15 +497,19 @@ async fn a_batch_is_not_appended_in_a_later_term_than_it_was_checked_in() {
     let other = trio.transfer_to_second().await;
     until("it has them all", || other.raft().members().lag(1) == 0).await;
     other.transfer_leadership(1).await.unwrap();
-    trio.leader.raft().serving(TIMEOUT).await.unwrap();
+    trio.leader
+        .raft()
+        .wait_until_serving(TIMEOUT)
+        .await
+        .unwrap();
     let pending = trio
         .leader
         .writer
         .propose(batch(b"late").proposal(), checked.term)
         .await
         .unwrap();
-    let refusal = pending.refusal();
-    assert!(pending.await.is_err() && refusal.is_certain());
+    let status = pending.status();
+    assert!(pending.await.is_err() && status.was_rejected());
     assert_eq!(trio.leader.offsets().log_end, 0);
 }
 
@@ -507,7 +525,7 @@ async fn a_voter_that_has_not_responded_is_not_made_essential() {
 #[tokio::test]
 async fn aborted_writes_say_whether_they_were_proposed() {
     let trio = Trio::open().await;
-    trio.wires.cut.write().extend([2, 3]);
+    trio.network.unreachable.write().extend([2, 3]);
     let proposed = trio.leader.writer().append(batch(b"first")).await.unwrap();
     let transfer = trio.leader.writer.lock_appends().await;
     let mut queued = Box::pin(trio.leader.writer().append(batch(b"second")));
@@ -516,13 +534,13 @@ async fn aborted_writes_say_whether_they_were_proposed() {
     assert_eq!(proposed.await, Err(AppendError::Unknown));
     assert!(matches!(queued.await, Err(AppendError::NotLeader { .. })));
     drop(transfer);
-    trio.wires.cut.write().clear();
+    trio.network.unreachable.write().clear();
     assert_eq!(trio.append(b"third").await, Ok(1));
 }
 
 /// Its connection may be held up by another partition.
 #[tokio::test]
-async fn a_committed_batch_that_nobody_has_looked_at_is_no_waiting_write() {
+async fn a_committed_but_unpolled_batch_is_no_waiting_write() {
     let trio = Trio::open().await;
     let _unpolled = trio.leader.writer().append(batch(b"value")).await.unwrap();
     until("it is committed", || {
@@ -535,7 +553,7 @@ async fn a_committed_batch_that_nobody_has_looked_at_is_no_waiting_write() {
 #[tokio::test]
 async fn a_coordinator_keeps_its_lease_over_a_slow_network() {
     let trio = Trio::open().await;
-    *trio.wires.latency.write() = Some(Duration::from_secs(3));
+    *trio.network.latency.write() = Some(Duration::from_secs(3));
     tokio::time::pause();
     assert!(
         trio.leader
@@ -548,7 +566,7 @@ async fn a_coordinator_keeps_its_lease_over_a_slow_network() {
 #[tokio::test]
 async fn a_confirmation_that_is_too_late_for_one_read_serves_the_next() {
     let trio = Trio::open().await;
-    *trio.wires.latency.write() = Some(Duration::from_secs(3));
+    *trio.network.latency.write() = Some(Duration::from_secs(3));
     tokio::time::pause();
     assert!(!trio.leader.lease().confirm(&Default::default()).await);
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -564,7 +582,7 @@ async fn a_restarted_replica_of_an_idle_partition_takes_over_the_leadership() {
         || follower.offsets().high_watermark == 1 && trio.leader.raft().members().lag(2) == 0;
     until("nothing is left to send", is_idle).await;
     follower.raft().close().await;
-    let restarted = open_on(follower.replica.disk.clone(), 2, &trio.wires).await;
+    let restarted = open_on(follower.replica.disk.clone(), 2, &trio.network).await;
     trio.leader.transfer_leadership(2).await.unwrap();
-    restarted.raft().serving(TIMEOUT).await.unwrap();
+    restarted.raft().wait_until_serving(TIMEOUT).await.unwrap();
 }

@@ -1,6 +1,6 @@
 //! Batches that wait for partition verification, and markers that arrive meanwhile.
 
-use super::tests::{pumping, valid, working_disk};
+use super::tests::{spawn_pump, valid, working_disk};
 use super::transactions_tests::read_all;
 use super::*;
 use crate::test_support::{open, open_on};
@@ -14,23 +14,23 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A coordinator that responds only when the test gives it a permit.
 #[derive(Clone)]
 struct Coordinator {
-    answer: Result<u64, VerificationError>,
-    lets: Arc<Semaphore>,
-    asked: Arc<AtomicUsize>,
+    response: Result<u64, VerificationError>,
+    permits: Arc<Semaphore>,
+    requests: Arc<AtomicUsize>,
 }
 
 impl Coordinator {
-    fn new(answer: Result<u64, VerificationError>) -> Self {
+    fn new(response: Result<u64, VerificationError>) -> Self {
         Self {
-            answer,
-            lets: Arc::new(Semaphore::new(0)),
-            asked: Arc::default(),
+            response,
+            permits: Arc::new(Semaphore::new(0)),
+            requests: Arc::default(),
         }
     }
 
     fn prompt(transaction_number: u64) -> Self {
         let coordinator = Self::new(Ok(transaction_number));
-        coordinator.lets.add_permits(100);
+        coordinator.permits.add_permits(100);
         coordinator
     }
 
@@ -41,9 +41,9 @@ impl Coordinator {
             verify: Arc::new(move || {
                 let us = us.clone();
                 Box::pin(async move {
-                    us.asked.fetch_add(1, Ordering::SeqCst);
-                    us.lets.acquire().await.unwrap().forget();
-                    us.answer
+                    us.requests.fetch_add(1, Ordering::SeqCst);
+                    us.permits.acquire().await.unwrap().forget();
+                    us.response
                 })
             }),
         }
@@ -61,7 +61,7 @@ async fn send(
     batch.push(0, Some(b"k"), Some(&value), &[]).unwrap();
     let client = ProducerConnection {
         connection: "127.0.0.1:9".parse().unwrap(),
-        waits_for_all: false,
+        acks_all: false,
         retry_behavior: RetryBehavior::Standard,
     };
     let batch = valid(batch.build().unwrap());
@@ -99,12 +99,12 @@ async fn end(partition: &Arc<Partition>, marker: MarkerRequest) -> Result<(), Ap
 }
 
 #[tokio::test]
-async fn trap_44_a_yes_that_comes_after_the_end_lets_nothing_in() {
+async fn a_verification_that_arrives_after_the_marker_admits_nothing() {
     let (_dir, partition) = open().await;
     let slow = Coordinator::new(Ok(5));
     let late = send(&partition, (0, 0), slow.transaction(false)).await;
     end(&partition, marker(0, false, 5)).await.unwrap();
-    slow.lets.add_permits(1);
+    slow.permits.add_permits(1);
     let refused = Err(AppendError::Unverified(VerificationError::NotAdded));
     assert_eq!(outcome(late).await, refused);
     let next = Coordinator::prompt(6).transaction(false);
@@ -112,7 +112,7 @@ async fn trap_44_a_yes_that_comes_after_the_end_lets_nothing_in() {
 }
 
 #[tokio::test]
-async fn trap_45_batches_behind_the_first_one_stand_in_line_while_the_coordinator_is_asked_once() {
+async fn later_batches_wait_for_the_single_verification_of_the_first() {
     let (_dir, partition) = open().await;
     let slow = Coordinator::new(Ok(5));
     let mut all = Vec::new();
@@ -120,15 +120,15 @@ async fn trap_45_batches_behind_the_first_one_stand_in_line_while_the_coordinato
         all.push(send(&partition, (0, sequence), slow.transaction(true)).await);
     }
     tokio::time::sleep(Duration::from_millis(50)).await;
-    slow.lets.add_permits(100);
+    slow.permits.add_permits(100);
     for (offset, appending) in (0..).zip(all) {
         assert_eq!(outcome(appending).await, Ok(offset));
     }
-    assert_eq!(slow.asked.load(Ordering::SeqCst), 1);
+    assert_eq!(slow.requests.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn trap_46_the_next_transaction_begins_behind_the_marker_of_the_last_one() {
+async fn the_next_transaction_begins_behind_the_marker_of_the_last_one() {
     let (_dir, partition) = open().await;
     let first = Coordinator::prompt(1).transaction(true);
     assert_eq!(outcome(send(&partition, (0, 0), first).await).await, Ok(0));
@@ -146,7 +146,7 @@ async fn trap_46_the_next_transaction_begins_behind_the_marker_of_the_last_one()
 }
 
 #[tokio::test]
-async fn who_has_a_transaction_open_writes_nothing_beside_it() {
+async fn a_producer_cannot_write_outside_its_open_transaction() {
     let (_dir, partition) = open().await;
     let open = Coordinator::prompt(1).transaction(false);
     outcome(send(&partition, (0, 0), open).await).await.unwrap();
@@ -182,17 +182,17 @@ async fn an_end_that_was_meant_for_another_leader_does_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_overtakes_an_end_that_takes_longer_than_anybody_waits() {
-    let (disk, works) = working_disk();
+    let (disk, pump_task) = working_disk();
     let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
     let transaction = || Coordinator::prompt(1).transaction(false);
     let first = send(&partition, (0, 0), transaction()).await;
     assert_eq!(outcome(first).await, Ok(0));
-    works.abort();
+    pump_task.abort();
     // The disk hangs: nothing becomes durable, and nothing fails.
     let ended = end(&partition, marker(0, false, 1)).await;
     assert_eq!(ended, Err(AppendError::Unknown));
     let late = send(&partition, (0, 1), transaction()).await;
-    let _works = pumping(&disk);
+    let _pump_task = spawn_pump(&disk);
     let refused = Err(AppendError::Unverified(VerificationError::NotAdded));
     assert_eq!(outcome(late).await, refused);
     let offsets = partition.offsets();

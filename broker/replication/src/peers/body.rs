@@ -24,7 +24,7 @@ use tonic::codegen::{Body as HttpBody, Bytes, Service, http};
 use tonic::server::NamedService;
 
 /// The path of the call whose bodies bypass `tonic`.
-const EXCHANGE: &str = "/logd.rpc.v1.Broker/Exchange";
+const EXCHANGE_PATH: &str = "/logd.rpc.v1.Broker/Exchange";
 
 /// Each piece is an HTTP/2 frame and a system call, which cost more than copying this much.
 const BY_REFERENCE_BYTES_MIN: usize = 16 << 10;
@@ -34,9 +34,9 @@ const COALESCED_BYTES_MAX: usize = 120 << 10;
 
 /// Carries a body between a call and its layer, as a request extension.
 #[derive(Clone)]
-pub(super) struct Passed(Arc<Mutex<Option<Body>>>);
+pub(super) struct RawBody(Arc<Mutex<Option<Body>>>);
 
-impl Passed {
+impl RawBody {
     pub fn new(body: Body) -> Self {
         Self(Arc::new(Mutex::new(Some(body))))
     }
@@ -48,9 +48,9 @@ impl Passed {
 
 /// The client's layer, which sends the body from the request's [`RawBody`].
 #[derive(Clone)]
-pub(super) struct Sending<S>(pub S);
+pub(super) struct SendRawBody<S>(pub S);
 
-impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for Sending<S> {
+impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for SendRawBody<S> {
     type Response = S::Response;
     type Error = S::Error;
     type Future = S::Future;
@@ -60,8 +60,8 @@ impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for Sending<S
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> S::Future {
-        let passed = request.extensions_mut().remove::<Passed>();
-        if let Some(body) = passed.and_then(|passed| passed.take()) {
+        let raw = request.extensions_mut().remove::<RawBody>();
+        if let Some(body) = raw.and_then(|raw| raw.take()) {
             *request.body_mut() = body;
         }
         self.0.call(request)
@@ -70,13 +70,13 @@ impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for Sending<S
 
 /// The server's layer, which moves the body of an Exchange call into a [`RawBody`].
 #[derive(Clone)]
-pub(super) struct Receiving<S>(pub S);
+pub(super) struct ReceiveRawBody<S>(pub S);
 
-impl<S: NamedService> NamedService for Receiving<S> {
+impl<S: NamedService> NamedService for ReceiveRawBody<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for Receiving<S> {
+impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for ReceiveRawBody<S> {
     type Response = S::Response;
     type Error = S::Error;
     type Future = S::Future;
@@ -86,9 +86,9 @@ impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for Receiving
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> S::Future {
-        if request.uri().path() == EXCHANGE {
+        if request.uri().path() == EXCHANGE_PATH {
             let body = std::mem::take(request.body_mut());
-            request.extensions_mut().insert(Passed::new(body));
+            request.extensions_mut().insert(RawBody::new(body));
         }
         self.0.call(request)
     }
@@ -171,16 +171,16 @@ impl HttpBody for RequestBody {
 }
 
 /// The messages of a request's body.
-pub(super) struct Messages {
+pub(super) struct MessageReader {
     body: Body,
-    arriving: Arriving,
+    decoder: Arriving,
 }
 
-impl Messages {
+impl MessageReader {
     pub fn new(body: Body, message_bytes_max: usize) -> Self {
         Self {
             body,
-            arriving: Arriving::new(message_bytes_max),
+            decoder: Arriving::new(message_bytes_max),
         }
     }
 
@@ -190,17 +190,17 @@ impl Messages {
     /// If the connection is lost, or a message cannot be decoded.
     pub async fn next(&mut self) -> Result<Option<Envelope>, Status> {
         loop {
-            let next = self.arriving.decode();
+            let next = self.decoder.decode();
             if let Some(envelope) = next.map_err(|e| Status::invalid_argument(e.to_string()))? {
                 return Ok(Some(envelope));
             }
             match poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await {
                 Some(frame) => {
                     if let Ok(piece) = frame?.into_data() {
-                        self.arriving.push(piece);
+                        self.decoder.push(piece);
                     }
                 }
-                None if self.arriving.is_in_the_middle() => {
+                None if self.decoder.is_in_the_middle() => {
                     return Err(Status::data_loss("the exchange ended within a message"));
                 }
                 None => return Ok(None),
@@ -237,7 +237,7 @@ mod tests {
         let table = RequestTable::new(7);
         let send = |n| table.send(append(n), Duration::from_secs(1)).unwrap();
         let _awaited: Vec<_> = (0..300).map(send).step_by(2).collect();
-        let mut sent = Messages::new(RequestBody::boxed(table.clone()), 2_000);
+        let mut sent = MessageReader::new(RequestBody::boxed(table.clone()), 2_000);
         for n in (0..300).step_by(2) {
             assert_eq!(sent.next().await.unwrap().unwrap().body, Some(append(n)));
         }

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_no_longer_speaks_the_others_protocol_is_told_from_either_side() {
+    fn an_unsupported_protocol_version_is_detected_on_both_sides() {
         let (old, new, newest) = (
             broker(1..=1, 18, 0),
             broker(1..=2, 18, 0),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_build_below_the_clusters_level_is_told_from_either_side() {
+    fn a_build_below_the_clusters_level_is_detected_on_both_sides() {
         let (member, old) = (broker(1..=1, 20, 19), broker(1..=1, 18, 0));
         let (theirs, ours, level) = (18, 18, 19);
         let at_least_one = Err(Incompatibility::TheirBuild { theirs, level });
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_from_before_a_forced_recovery_is_told_from_either_side() {
+    fn metadata_from_before_a_forced_recovery_is_detected_on_both_sides() {
         let first = Identity {
             cluster_id: "c".into(),
             ..broker(1..=1, 18, 0)
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn two_that_were_recovered_apart_from_each_other_are_told_so() {
+    fn independent_recoveries_are_reported_as_diverged() {
         let apart = Err(Incompatibility::Diverged { generation: 1 });
         let (one, other) = (with_metadata(1, 7), with_metadata(1, 8));
         assert_eq!(check_compatibility(&one, &other), apart);

@@ -30,7 +30,7 @@ const ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// This broker's certificates, and the rules that identify other brokers.
 #[derive(Debug, Clone)]
-pub struct Security {
+pub struct PeerTls {
     pub certificates: Certificates,
     /// The current `rpc.tls`. A change applies immediately.
     pub mode: watch::Receiver<TlsMode>,
@@ -41,12 +41,12 @@ pub struct Security {
 /// The default speaks plain TCP.
 #[derive(Debug, Clone, Default)]
 pub struct Connector {
-    security: Option<Security>,
+    security: Option<PeerTls>,
     network: Option<Arc<dyn PeerNetwork>>,
 }
 
 impl Connector {
-    pub fn new(security: Option<Security>) -> Self {
+    pub fn new(security: Option<PeerTls>) -> Self {
         Self {
             security,
             network: None,
@@ -90,7 +90,7 @@ impl Connector {
     }
 
     /// Resolves when TLS becomes required, if the connection is not encrypted.
-    pub(super) async fn wants_better_than(&self, encrypted: bool) {
+    pub(super) async fn until_tls_required(&self, encrypted: bool) {
         let Some(security) = self.security.as_ref().filter(|_| !encrypted) else {
             return std::future::pending().await;
         };
@@ -155,7 +155,7 @@ impl Connector {
                     &io::Error::from(io::ErrorKind::Unsupported),
                 ));
             }
-            let plainly = async || {
+            let connect_plaintext = async || {
                 let channel = endpoint(address)?.connect().await;
                 let channel = channel.map_err(|e| unreachable(address, &e))?;
                 Ok((channel, false))
@@ -165,13 +165,13 @@ impl Connector {
                 .as_ref()
                 .filter(|_| self.mode() != TlsMode::Off)
             else {
-                return plainly().await;
+                return connect_plaintext().await;
             };
             let has_handshake = Arc::new(AtomicBool::new(false));
-            match encrypted(address, security, has_handshake.clone()).await {
+            match connect_tls(address, security, has_handshake.clone()).await {
                 Ok(channel) => Ok((channel, true)),
-                Err(nobody @ RpcError::ConnectionRefused { .. }) => Err(nobody),
-                Err(_) if self.mode() == TlsMode::Optional => plainly().await,
+                Err(refused @ RpcError::ConnectionRefused { .. }) => Err(refused),
+                Err(_) if self.mode() == TlsMode::Optional => connect_plaintext().await,
                 Err(why) if has_handshake.load(Ordering::Relaxed) => {
                     Err(match self.refusal_alert(address).await {
                         Some(alert) => RpcError::Unreachable {
@@ -203,14 +203,14 @@ fn refusal(alert: &str) -> String {
 }
 
 /// Sets `has_handshake` once this side has accepted the peer.
-async fn encrypted(
+async fn connect_tls(
     address: &str,
-    security: &Security,
+    security: &PeerTls,
     has_handshake: Arc<AtomicBool>,
 ) -> Result<Channel, RpcError> {
     let security = security.clone();
     let connect = move |uri: Uri| {
-        let Security {
+        let PeerTls {
             certificates,
             peers,
             ..

@@ -12,7 +12,7 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 
 /// A peer on the same continent accepts a connection within this time. One that does not counts as
 /// unreachable.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Heartbeats cover only one of a link's connections. HTTP/2 pings keep the other one open in firewalls, and end it if it
 /// is cut. A ping may wait behind a socket buffer full of records.
@@ -47,7 +47,7 @@ pub(super) fn endpoint(address: &str) -> Result<Endpoint, RpcError> {
     let endpoint = Endpoint::from_shared(uri).map_err(|_| invalid())?;
     Ok(endpoint
         .executor(PeerExecutor)
-        .connect_timeout(CONNECT_DEADLINE)
+        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(PING_AFTER_SILENCE)
         .keep_alive_timeout(PING_TIMEOUT)
         .tcp_nodelay(true)

@@ -240,10 +240,10 @@ impl FailureDetector {
     pub fn metadata_indexes(&self) -> Vec<(DiskId, u64)> {
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < HEARTBEAT_TIMEOUT);
         let peers = self.peers.read();
-        let heard = peers
+        let recent = peers
             .iter()
             .filter(|(_, peer)| is_recent(peer.received) || is_recent(peer.acknowledged));
-        heard
+        recent
             .map(|(disk, peer)| (*disk, peer.metadata_index))
             .collect()
     }
@@ -396,8 +396,8 @@ impl FailureDetector {
 
     /// Whether the peer's last heartbeat arrived less than `age` ago.
     pub fn has_heartbeat_within(&self, disk: DiskId, age: Duration) -> bool {
-        let pinged = self.peers.read().get(&disk).and_then(|t| t.received);
-        pinged.is_some_and(|at| at.elapsed() < age)
+        let received_at = self.peers.read().get(&disk).and_then(|t| t.received);
+        received_at.is_some_and(|at| at.elapsed() < age)
     }
 
     /// Whether the peer acknowledged a heartbeat that we sent within [`HEARTBEAT_TIMEOUT`].

@@ -4,7 +4,7 @@
 //! of connections is limited, and so is the time until the HTTP/2 preface. After that, HTTP/2 pings
 //! detect dead callers. The services authorize each call.
 
-use super::connector::Security;
+use super::connector::PeerTls;
 use crate::config::start::TlsMode;
 use crate::login::{ConnectionFacts, PortKind, rpc_policy};
 use crate::tls::{self, Stream, Subject, broker_names, subject};
@@ -27,11 +27,11 @@ use tokio::time::Sleep;
 pub struct Caller {
     pub peer: SocketAddr,
     /// `None` for a plaintext connection, whose caller is unauthenticated.
-    pub certified: Option<Certified>,
+    pub certificate: Option<CallerCertificate>,
 }
 
 #[derive(Debug, Clone)]
-pub struct Certified {
+pub struct CallerCertificate {
     /// The certificate's subject.
     pub subject: Subject,
     /// The certificate's names that match `rpc.peers`. Empty unless it is a broker's certificate.
@@ -40,7 +40,7 @@ pub struct Certified {
     mode: watch::Receiver<TlsMode>,
 }
 
-impl Certified {
+impl CallerCertificate {
     pub fn is_a_broker(&self) -> bool {
         !self.names.is_empty()
     }
@@ -49,47 +49,48 @@ impl Certified {
 impl Caller {
     /// Whether the caller may use the calls that are reserved for brokers.
     pub fn may_be_a_broker(&self) -> bool {
-        let certified = self.certified.as_ref();
-        certified.is_none_or(Certified::is_a_broker)
+        let certificate = self.certificate.as_ref();
+        certificate.is_none_or(CallerCertificate::is_a_broker)
     }
 
     /// The broker names that the caller may act for. `None` if it is not restricted.
-    pub fn bound_to(&self) -> Option<&Arc<[String]>> {
-        let certified = self.certified.as_ref();
-        let certified = certified.filter(|certified| *certified.mode.borrow() == TlsMode::On);
-        certified.map(|certified| &certified.names)
+    pub fn restricted_to(&self) -> Option<&Arc<[String]>> {
+        let certificate = self.certificate.as_ref();
+        let certificate =
+            certificate.filter(|certificate| *certificate.mode.borrow() == TlsMode::On);
+        certificate.map(|certificate| &certificate.names)
     }
 }
 
 /// The length of the HTTP/2 connection preface.
 const PREFACE_BYTES: usize = 24;
 
-const PREFACE_DEADLINE: Duration = Duration::from_secs(10);
+const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Arrived {
+pub(super) struct RpcConnection {
     stream: Stream,
     caller: Caller,
     /// Resolves when the connection must be closed.
-    unwanted: Pin<Box<dyn Future<Output = ()> + Send>>,
+    must_close: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Until the preface has arrived: its missing bytes, and its deadline.
     preface: Option<(usize, Pin<Box<Sleep>>)>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Arrived {
+impl RpcConnection {
     fn new(
         stream: Stream,
         caller: Caller,
-        unwanted: impl Future<Output = ()> + Send + 'static,
-        place: OwnedSemaphorePermit,
+        must_close: impl Future<Output = ()> + Send + 'static,
+        permit: OwnedSemaphorePermit,
     ) -> Self {
-        let deadline = Box::pin(tokio::time::sleep(PREFACE_DEADLINE));
+        let deadline = Box::pin(tokio::time::sleep(PREFACE_TIMEOUT));
         Self {
             stream,
             caller,
-            unwanted: Box::pin(unwanted.fuse()),
+            must_close: Box::pin(must_close.fuse()),
             preface: Some((PREFACE_BYTES, deadline)),
-            _place: place,
+            _permit: permit,
         }
     }
 
@@ -99,26 +100,26 @@ impl Arrived {
 
     /// Also ends the connection when the sender of `listening` is dropped.
     fn closed_with(mut self, mut listening: watch::Receiver<()>) -> Self {
-        let unwanted = self.unwanted;
+        let must_close = self.must_close;
         let closed = async move {
             tokio::select! {
-                () = unwanted => {}
+                () = must_close => {}
                 _ = listening.changed() => {}
             }
         };
-        self.unwanted = Box::pin(closed.fuse());
+        self.must_close = Box::pin(closed.fuse());
         self
     }
 }
 
-impl AsyncRead for Arrived {
+impl AsyncRead for RpcConnection {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.unwanted.as_mut().poll(cx).is_ready() {
+        if this.must_close.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         let before = buffer.filled().len();
@@ -135,7 +136,7 @@ impl AsyncRead for Arrived {
     }
 }
 
-impl AsyncWrite for Arrived {
+impl AsyncWrite for RpcConnection {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -171,66 +172,67 @@ impl AsyncWrite for Arrived {
 /// answering pings, so that peers would take a stopped broker for a live leader.
 pub(super) fn incoming(
     socket: TcpListener,
-    security: Option<Security>,
+    security: Option<PeerTls>,
     mode: watch::Receiver<TlsMode>,
-    most: usize,
-) -> impl Values<Item = Arrived> {
-    let places = Arc::new(Semaphore::new(most));
-    let mut arrived = tls::accept(socket, "rpc", move |socket, peer| {
-        let (security, mode, places) = (security.clone(), mode.clone(), places.clone());
+    connections_max: usize,
+) -> impl Values<Item = RpcConnection> {
+    let permits = Arc::new(Semaphore::new(connections_max));
+    let mut accepted = tls::accept(socket, "rpc", move |socket, peer| {
+        let (security, mode, permits) = (security.clone(), mode.clone(), permits.clone());
         async move {
-            let place = places.try_acquire_owned();
-            let place = place.map_err(|_| format!("{most} connections are open already"))?;
-            enter(socket, peer, security, mode, place).await
+            let permit = permits.try_acquire_owned();
+            let permit =
+                permit.map_err(|_| format!("{connections_max} connections are open already"))?;
+            accept_connection(socket, peer, security, mode, permit).await
         }
     });
     let listening = watch::Sender::new(());
-    let accept = move |connection: Arrived| connection.closed_with(listening.subscribe());
-    poll_fn(move |cx| arrived.poll_recv(cx).map(|next| next.map(&accept)))
+    let accept = move |connection: RpcConnection| connection.closed_with(listening.subscribe());
+    poll_fn(move |cx| accepted.poll_recv(cx).map(|next| next.map(&accept)))
 }
 
-async fn enter(
+async fn accept_connection(
     socket: TcpStream,
     peer: SocketAddr,
-    security: Option<Security>,
+    security: Option<PeerTls>,
     mode: watch::Receiver<TlsMode>,
-    place: OwnedSemaphorePermit,
-) -> Result<Arrived, String> {
+    permit: OwnedSemaphorePermit,
+) -> Result<RpcConnection, String> {
     let current = *mode.borrow();
     let encrypted = security.is_some() && tls::speaks_tls(&socket).await?;
     let Some(security) = security.filter(|_| encrypted) else {
         let access = PortKind::Rpc.decide(&rpc_policy(current), &ConnectionFacts::default());
         access.map_err(|_| "plaintext connection, but rpc.tls requires TLS")?;
-        let anybody = Caller {
+        let anonymous = Caller {
             peer,
-            certified: None,
+            certificate: None,
         };
-        return Ok(Arrived::new(
+        return Ok(RpcConnection::new(
             Stream::Plain(socket),
-            anybody,
-            is_on(mode),
-            place,
+            anonymous,
+            until_tls_required(mode),
+            permit,
         ));
     };
     if current == TlsMode::Off {
         return Err("TLS connection, but rpc.tls is off".into());
     }
     let stream = tls::encrypted(socket, security.certificates.rpc_acceptor()).await?;
-    let shown = stream.certificate().ok_or("it presented no certificate")?;
-    let certified = Certified {
-        subject: subject(shown).ok_or("the subject of its certificate cannot be read")?,
-        names: broker_names(shown, &security.peers).into(),
+    let presented = stream.certificate().ok_or("it presented no certificate")?;
+    let certificate = CallerCertificate {
+        subject: subject(presented).ok_or("the subject of its certificate cannot be read")?,
+        names: broker_names(presented, &security.peers).into(),
         mode,
     };
     let caller = Caller {
         peer,
-        certified: Some(certified),
+        certificate: Some(certificate),
     };
-    Ok(Arrived::new(stream, caller, pending(), place))
+    Ok(RpcConnection::new(stream, caller, pending(), permit))
 }
 
 /// Resolves when TLS becomes required.
-async fn is_on(mut mode: watch::Receiver<TlsMode>) {
+async fn until_tls_required(mut mode: watch::Receiver<TlsMode>) {
     if mode.wait_for(|mode| *mode == TlsMode::On).await.is_err() {
         // The broker stops.
         pending().await
@@ -244,21 +246,21 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
-    async fn who_does_not_begin_to_speak_is_let_go_and_who_does_may_be_quiet() {
+    async fn a_connection_is_closed_without_a_preface_but_may_idle_after_it() {
         let socket = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = socket.local_addr().unwrap();
-        let mut arrived = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 2));
-        for (said, goes) in [(PREFACE_BYTES - 1, true), (PREFACE_BYTES, false)] {
+        let mut accepted = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 2));
+        for (sent, is_closed) in [(PREFACE_BYTES - 1, true), (PREFACE_BYTES, false)] {
             let mut client = TcpStream::connect(address).await.unwrap();
-            client.write_all(&vec![b'x'; said]).await.unwrap();
-            let mut here = arrived.next().await.unwrap();
-            here.read_exact(&mut vec![0; said]).await.unwrap();
+            client.write_all(&vec![b'x'; sent]).await.unwrap();
+            let mut connection = accepted.next().await.unwrap();
+            connection.read_exact(&mut vec![0; sent]).await.unwrap();
             // Pause only now, because a paused clock would advance while bytes are still in
             // transit.
             tokio::time::pause();
-            let (mut next, patience) = ([0], Duration::from_secs(3_600));
-            let ended = tokio::time::timeout(patience, here.read(&mut next)).await;
-            assert_eq!(ended.is_ok(), goes, "after {said} bytes");
+            let (mut next, limit) = ([0], Duration::from_secs(3_600));
+            let ended = tokio::time::timeout(limit, connection.read(&mut next)).await;
+            assert_eq!(ended.is_ok(), is_closed, "after {sent} bytes");
             tokio::time::resume();
         }
     }
@@ -267,12 +269,15 @@ mod tests {
     async fn connections_end_with_their_listener() {
         let socket = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = socket.local_addr().unwrap();
-        let mut arrived = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 1));
+        let mut accepted = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 1));
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(&[b'x'; PREFACE_BYTES]).await.unwrap();
-        let mut here = arrived.next().await.unwrap();
-        drop(arrived);
-        let read = here.read(&mut [0]).await.map_err(|error| error.kind());
+        let mut connection = accepted.next().await.unwrap();
+        drop(accepted);
+        let read = connection
+            .read(&mut [0])
+            .await
+            .map_err(|error| error.kind());
         assert_eq!(read, Err(io::ErrorKind::ConnectionAborted));
     }
 
@@ -280,15 +285,15 @@ mod tests {
     async fn more_connections_than_there_may_be_are_refused_until_one_ends() {
         let socket = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = socket.local_addr().unwrap();
-        let mut arrived = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 1));
+        let mut accepted = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 1));
         let _first = TcpStream::connect(address).await.unwrap();
-        let here = arrived.next().await.unwrap();
+        let connection = accepted.next().await.unwrap();
         let mut second = TcpStream::connect(address).await.unwrap();
         let mut next = [0];
-        let ended = tokio::time::timeout(PREFACE_DEADLINE, second.read(&mut next)).await;
+        let ended = tokio::time::timeout(PREFACE_TIMEOUT, second.read(&mut next)).await;
         assert_eq!(ended.expect("closed").unwrap(), 0);
-        drop(here);
+        drop(connection);
         let _third = TcpStream::connect(address).await.unwrap();
-        assert!(arrived.next().await.is_some());
+        assert!(accepted.next().await.is_some());
     }
 }

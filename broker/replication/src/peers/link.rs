@@ -397,7 +397,7 @@ impl LinkTask {
             .cloned()
             .map(|table| async move { table.run_timer().await })
             .collect();
-        let mut needs_tls = pin!(self.connector.wants_better_than(encrypted));
+        let mut needs_tls = pin!(self.connector.until_tls_required(encrypted));
         let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut timer = HeartbeatTimer::new(Instant::now());

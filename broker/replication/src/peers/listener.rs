@@ -1,8 +1,8 @@
 //! The broker-to-broker port.
 
 use super::PeerServerContext;
-use super::body::Receiving;
-use super::connector::Security;
+use super::body::ReceiveRawBody;
+use super::connector::PeerTls;
 use super::endpoint::{MESSAGE_BYTES_MAX, http2_server};
 use super::executor::PeerExecutor;
 use super::incoming::incoming;
@@ -29,15 +29,15 @@ use tracing::debug;
 const CONNECTIONS_MAX: usize = 2_048;
 
 /// The interval and the timeout of HTTP/2 keep-alive pings.
-const PING_EVERY: Duration = Duration::from_secs(30);
-const PING_DEADLINE: Duration = Duration::from_secs(20);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A bound socket that does not accept connections yet.
 #[derive(Debug)]
 pub struct RpcListener {
     socket: TcpListener,
     address: SocketAddr,
-    security: Option<Security>,
+    security: Option<PeerTls>,
     mode: watch::Receiver<TlsMode>,
 }
 
@@ -57,7 +57,7 @@ impl RpcListener {
 
     /// Without `security`, the port refuses every connection while `mode` is on.
     #[must_use]
-    pub fn secured(self, security: Option<Security>, mode: watch::Receiver<TlsMode>) -> Self {
+    pub fn secured(self, security: Option<PeerTls>, mode: watch::Receiver<TlsMode>) -> Self {
         Self {
             security,
             mode,
@@ -91,11 +91,11 @@ impl RpcListener {
         let service = BrokerServer::new(BrokerService::new(context))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let routes = others.add_service(Receiving(service)).prepare();
+        let routes = others.add_service(ReceiveRawBody(service)).prepare();
         let mut server = http2_server();
         server
-            .keep_alive_interval(PING_EVERY)
-            .keep_alive_timeout(PING_DEADLINE);
+            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT);
         let incoming = incoming(self.socket, self.security, self.mode, CONNECTIONS_MAX);
         let serving = incoming.for_each(move |connection| {
             let caller = connection.caller().clone();

@@ -27,13 +27,13 @@ mod tunnel_service;
 pub use address_book::AddressBook;
 pub use call::PeerClient;
 pub use compatibility::{BASELINE_LEVEL, Incompatibility, check_compatibility};
-pub use connector::{Connector, Security};
+pub use connector::{Connector, PeerTls};
 pub use endpoint::RpcError;
 pub use failure_detector::{
     FailureDetector, HEARTBEAT_CHECK, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, HeartbeatTick,
     HeartbeatTimer, PeerHealth, PeerState, PeerStates, SilentPeers,
 };
-pub use incoming::{Caller, Certified};
+pub use incoming::{Caller, CallerCertificate};
 pub use listener::RpcListener;
 pub use request_table::RequestTable;
 pub use server::{BrokerService, IncomingStream};
@@ -41,7 +41,7 @@ pub use transport::{PeerChannel, PeerNetwork, ResponseStream, RpcFuture};
 pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 
-use crate::raft::{self, CallError, CreditFuture, DiskId, Exchange, Lane, Transport};
+use crate::raft::{self, CallError, CreditFuture, DiskId, GroupRouter, Lane, Transport};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use link::PeerLink;
@@ -160,11 +160,11 @@ impl Peers {
     }
 
     /// Keeps a link to each of these peers, and closes all other links.
-    pub fn set(&self, wanted: &BTreeMap<DiskId, PeerAddress>) {
+    pub fn set(&self, addresses: &BTreeMap<DiskId, PeerAddress>) {
         let mut links = self.0.links.write();
-        links.retain(|disk, link| wanted.get(disk) == Some(link.address()));
-        self.0.address_book.track(wanted.keys().copied());
-        for (disk, address) in wanted {
+        links.retain(|disk, link| addresses.get(disk) == Some(link.address()));
+        self.0.address_book.track(addresses.keys().copied());
+        for (disk, address) in addresses {
             links.entry(*disk).or_insert_with(|| {
                 let (handler, detector) = (self.0.handler.clone(), self.0.detector.clone());
                 let (connector, book) = (self.0.connector.clone(), self.0.address_book.clone());
@@ -326,8 +326,8 @@ impl Transport for Peers {
         }))
     }
 
-    fn together_bytes_max(&self) -> usize {
-        raft::TOGETHER_BYTES_MAX.min(self.0.connector.inline_bytes_max())
+    fn inline_bytes_max(&self) -> usize {
+        raft::INLINE_BYTES_MAX.min(self.0.connector.inline_bytes_max())
     }
 }
 
@@ -336,5 +336,5 @@ impl Transport for Peers {
 pub struct PeerServerContext {
     pub handler: Arc<dyn PeerRequestHandler>,
     pub detector: FailureDetector,
-    pub exchange: Exchange,
+    pub router: GroupRouter,
 }

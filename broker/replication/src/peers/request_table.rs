@@ -252,7 +252,7 @@ impl Future for ResponseFuture {
             None if state.is_closed => Err(self.table.connection_lost()),
             None => Err(CallError::TimedOut {
                 to: self.table.to,
-                patience: self.timeout,
+                timeout: self.timeout,
             }),
         })
     }

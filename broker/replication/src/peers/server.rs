@@ -4,7 +4,7 @@
 //! copy of a known one.
 
 use super::address_book::{ADDRESS_HEADER, Announcement, REFERRALS_HEADER};
-use super::body::{Messages, Passed};
+use super::body::{MessageReader, RawBody};
 use super::compatibility::{Incompatibility, check_compatibility, lineage_of};
 use super::endpoint::MESSAGE_BYTES_MAX;
 use super::incoming::Caller;
@@ -98,7 +98,7 @@ impl BrokerService {
 
     /// A client's certificate is enough to connect to the port, but not for the calls between
     /// brokers.
-    fn only_brokers<T>(request: &Request<T>) -> Result<(), Status> {
+    fn require_broker<T>(request: &Request<T>) -> Result<(), Status> {
         match request.extensions().get::<Caller>() {
             Some(caller) if !caller.may_be_a_broker() => {
                 let why = "your certificate is not a broker's (rpc.peers says which are)";
@@ -116,7 +116,7 @@ impl BrokerService {
         address: Option<&str>,
     ) -> Result<(), Status> {
         let caller = request.extensions().get::<Caller>();
-        let Some(names) = caller.and_then(Caller::bound_to) else {
+        let Some(names) = caller.and_then(Caller::restricted_to) else {
             return Ok(());
         };
         let checked = self.0.handler.check_certificate(names, disk, address);
@@ -139,7 +139,7 @@ impl BrokerService {
         let caller = request.extensions().get::<Caller>();
         let announcement = Announcement {
             address: address.to_owned(),
-            certificate_names: caller.and_then(Caller::bound_to).cloned(),
+            certificate_names: caller.and_then(Caller::restricted_to).cloned(),
         };
         book.record(disk, announcement);
         Some(book.referrals())
@@ -147,7 +147,7 @@ impl BrokerService {
 
     /// The disk of the broker that opens a stream, if it belongs to this cluster.
     pub(super) fn authenticate<T>(&self, request: &Request<T>) -> Result<DiskId, Status> {
-        Self::only_brokers(request)?;
+        Self::require_broker(request)?;
         let disk = self.admit(request.metadata())?;
         self.check_certificate(request, disk, None)?;
         Ok(disk)
@@ -222,7 +222,7 @@ impl Broker for BrokerService {
         &self,
         request: Request<IdentifyRequest>,
     ) -> Result<Response<IdentifyResponse>, Status> {
-        Self::only_brokers(&request)?;
+        Self::require_broker(&request)?;
         let referrals = self.accept_announcement(&request);
         let caller = request.into_inner().caller;
         let disk = caller.as_ref().and_then(disk_of);
@@ -238,7 +238,7 @@ impl Broker for BrokerService {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        Self::only_brokers(&request)?;
+        Self::require_broker(&request)?;
         if let Some(disk) = request.get_ref().caller.as_ref().and_then(disk_of) {
             let address = request.get_ref().rpc_address.clone();
             self.check_certificate(&request, disk, Some(&address))?;
@@ -252,9 +252,9 @@ impl Broker for BrokerService {
         &self,
         request: Request<ProposeRequest>,
     ) -> Result<Response<ProposeResponse>, Status> {
-        Self::only_brokers(&request)?;
+        Self::require_broker(&request)?;
         let caller = request.extensions().get::<Caller>();
-        let by = caller.and_then(Caller::bound_to).cloned();
+        let by = caller.and_then(Caller::restricted_to).cloned();
         let response = self.0.handler.propose(request.into_inner(), by).await;
         Ok(Response::new(response))
     }
@@ -266,11 +266,14 @@ impl Broker for BrokerService {
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let stream = self.accept_stream(&request)?;
-        let body = request.extensions().get::<Passed>().and_then(Passed::take);
+        let body = request
+            .extensions()
+            .get::<RawBody>()
+            .and_then(RawBody::take);
         let body = body.ok_or_else(|| Status::internal("the exchange has no body"))?;
         info!(disk = stream.disk, "a peer opened a stream");
         let (sender, responses) = response_queue();
-        let requests = Messages::new(body, MESSAGE_BYTES_MAX);
+        let requests = MessageReader::new(body, MESSAGE_BYTES_MAX);
         tokio::spawn(read(stream, requests, sender));
         // tonic writes all responses that are ready as one frame.
         let responses = responses.map(|(id, body)| Ok(Envelope { id, body }));
@@ -314,7 +317,7 @@ fn group_response(kind: Kind) -> Body {
 /// Starts the requests in the order of their arrival, until the peer is gone.
 async fn read(
     mut stream: IncomingStream,
-    mut requests: Messages,
+    mut requests: MessageReader,
     responses: ResponseSender<PendingResponse>,
 ) {
     loop {
@@ -382,7 +385,7 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
         Some(Body::CreditRequest(request)) => {
             return spawned(
                 context
-                    .exchange
+                    .router
                     .grant_credit(disk, request)
                     .map(Body::CreditResponse),
             );
@@ -402,19 +405,19 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
 
 fn on_heartbeat(stream: &mut IncomingStream, ping: logd_proto::rpc::peer::Ping, stopping: bool) {
     let (disk, context) = (stream.disk, &stream.context);
-    let hears = stream.reachable.decode(ping.hears);
+    let reachable_peers = stream.reachable.decode(ping.hears);
     context.detector.record_stopping(disk, stopping);
     context
         .detector
-        .record_heartbeat(disk, ping.disk_is_slow, hears);
+        .record_heartbeat(disk, ping.disk_is_slow, reachable_peers);
     if !ping.disk_is_slow {
-        context.exchange.keeps_up(disk);
+        context.router.on_disk_healthy(disk);
     }
 }
 
 fn deliver(context: &PeerServerContext, message: GroupMessage) -> PendingResponse {
     let is_append = matches!(message.kind, Some(Kind::Append(_)));
-    let mut response = context.exchange.deliver(message);
+    let mut response = context.router.deliver(message);
     // The first poll queues the message at its group, which keeps appends in order.
     match (&mut response).now_or_never() {
         Some(response) => PendingResponse::ready(group_response(response)),

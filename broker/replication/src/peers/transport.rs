@@ -1,6 +1,6 @@
 //! The calls that a connection to a broker carries. They are gRPC, except in the simulation.
 
-use super::body::{Passed, RequestBody, Sending};
+use super::body::{RawBody, RequestBody, SendRawBody};
 use super::endpoint::{MESSAGE_BYTES_MAX, RpcError};
 use super::request_table::RequestTable;
 use futures_util::future::BoxFuture;
@@ -78,9 +78,9 @@ impl PeerChannel for Channel {
         let mut request = Request::new(stream::empty::<Envelope>());
         request
             .extensions_mut()
-            .insert(Passed::new(RequestBody::boxed(table)));
+            .insert(RawBody::new(RequestBody::boxed(table)));
         *request.metadata_mut() = headers;
-        let mut client = BrokerClient::new(Sending(self.clone()))
+        let mut client = BrokerClient::new(SendRawBody(self.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Box::pin(async move { Ok(client.exchange(request).await?.map(StreamExt::boxed)) })

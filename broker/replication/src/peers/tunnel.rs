@@ -49,9 +49,9 @@ impl TunnelSender {
     /// If the stream has ended.
     pub async fn send(&mut self, message: Bytes) -> Result<(), TunnelClosed> {
         let sent = self.sent;
-        let has_room = |acknowledged: &u64| sent.saturating_sub(*acknowledged) < WINDOW_BYTES;
+        let is_open = |acknowledged: &u64| sent.saturating_sub(*acknowledged) < WINDOW_BYTES;
         self.acknowledged
-            .wait_for(has_room)
+            .wait_for(is_open)
             .await
             .map_err(|_| TunnelClosed)?;
         self.sent += cost(&message);

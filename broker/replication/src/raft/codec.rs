@@ -87,37 +87,37 @@ pub(super) fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> 
 /// A group's Raft state with the encoded state of its state machine, as stored in the disk's
 /// checkpoint.
 #[derive(Debug, Clone)]
-pub(super) struct Image {
+pub(super) struct GroupCheckpoint {
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
     /// The membership as of the last snapshot's point.
-    pub below: StoredMembership,
-    pub owner: Bytes,
+    pub snapshot_membership: StoredMembership,
+    pub state: Bytes,
 }
 
 /// A flag in a membership's length, which says that the snapshot's membership follows. Older
 /// versions wrote only one membership.
-const ANOTHER: u32 = 1 << 31;
+const HAS_SECOND_MEMBERSHIP: u32 = 1 << 31;
 
 /// `applied | one or two memberships | the state machine's state`. A membership is `its id | length
 /// u32 | bytes`, and an id is `present u8, term u64, index u64`.
-pub(super) fn encode_image(image: &Image) -> Result<Bytes, CodecError> {
-    let mut out = BytesMut::with_capacity(512 + image.owner.len());
-    put_id(&mut out, image.applied.as_ref());
-    put_membership(&mut out, &image.membership, ANOTHER)?;
-    put_membership(&mut out, &image.below, 0)?;
-    out.put_slice(&image.owner);
+pub(super) fn encode_checkpoint(checkpoint: &GroupCheckpoint) -> Result<Bytes, CodecError> {
+    let mut out = BytesMut::with_capacity(512 + checkpoint.state.len());
+    put_id(&mut out, checkpoint.applied.as_ref());
+    put_membership(&mut out, &checkpoint.membership, HAS_SECOND_MEMBERSHIP)?;
+    put_membership(&mut out, &checkpoint.snapshot_membership, 0)?;
+    out.put_slice(&checkpoint.state);
     Ok(out.freeze())
 }
 
 fn put_membership(
     out: &mut BytesMut,
     stored: &StoredMembership,
-    mark: u32,
+    flag: u32,
 ) -> Result<(), CodecError> {
     let membership = encode_membership(stored.membership())?;
     put_id(out, stored.log_id().as_ref());
-    out.put_u32(membership.len() as u32 | mark);
+    out.put_u32(membership.len() as u32 | flag);
     out.put_slice(&membership);
     Ok(())
 }
@@ -126,25 +126,28 @@ fn put_membership(
 fn get_membership(bytes: &mut Bytes) -> Result<(StoredMembership, bool), CodecError> {
     let id = get_id(bytes)?;
     at_least("captured state", bytes.len(), 4)?;
-    let marked = bytes.get_u32();
-    let length = (marked & !ANOTHER) as usize;
+    let flagged_length = bytes.get_u32();
+    let length = (flagged_length & !HAS_SECOND_MEMBERSHIP) as usize;
     at_least("captured membership", bytes.len(), length)?;
     let membership = decode_membership(&bytes.split_to(length))?;
-    Ok((StoredMembership::new(id, membership), marked & ANOTHER != 0))
+    Ok((
+        StoredMembership::new(id, membership),
+        flagged_length & HAS_SECOND_MEMBERSHIP != 0,
+    ))
 }
 
-pub(super) fn decode_image(mut bytes: Bytes) -> Result<Image, CodecError> {
+pub(super) fn decode_checkpoint(mut bytes: Bytes) -> Result<GroupCheckpoint, CodecError> {
     let applied = get_id(&mut bytes)?;
-    let (membership, another) = get_membership(&mut bytes)?;
-    let below = match another {
+    let (membership, has_second) = get_membership(&mut bytes)?;
+    let snapshot_membership = match has_second {
         true => get_membership(&mut bytes)?.0,
         false => StoredMembership::default(),
     };
-    Ok(Image {
+    Ok(GroupCheckpoint {
         applied,
         membership,
-        below,
-        owner: bytes,
+        snapshot_membership,
+        state: bytes,
     })
 }
 
@@ -190,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vote_comes_back_as_it_was() {
+    fn a_vote_round_trips() {
         let vote = RaftVote {
             leader_id: LeaderId::new(7, 42),
             committed: true,
@@ -199,36 +202,49 @@ mod tests {
     }
 
     #[test]
-    fn an_image_comes_back_as_it_was() {
+    fn a_checkpoint_round_trips() {
         let members = Membership::new(
             vec![BTreeSet::from([1, 2])],
             BTreeMap::from([(1, BasicNode::new("a:1")), (2, BasicNode::new("b:2"))]),
         )
         .unwrap();
-        let image = Image {
+        let checkpoint = GroupCheckpoint {
             applied: Some(log_id(3, 9)),
             membership: StoredMembership::new(Some(log_id(1, 5)), members.clone()),
-            below: StoredMembership::new(Some(log_id(1, 0)), members),
-            owner: Bytes::from_static(b"mine"),
+            snapshot_membership: StoredMembership::new(Some(log_id(1, 0)), members),
+            state: Bytes::from_static(b"mine"),
         };
-        let back = decode_image(encode_image(&image).unwrap()).unwrap();
+        let back = decode_checkpoint(encode_checkpoint(&checkpoint).unwrap()).unwrap();
         assert_eq!(
-            (back.applied, back.membership, back.below, back.owner),
-            (image.applied, image.membership, image.below, image.owner)
+            (
+                back.applied,
+                back.membership,
+                back.snapshot_membership,
+                back.state
+            ),
+            (
+                checkpoint.applied,
+                checkpoint.membership,
+                checkpoint.snapshot_membership,
+                checkpoint.state
+            )
         );
     }
 
     #[test]
-    fn a_cut_image_is_an_error_not_a_panic() {
-        let image = Image {
+    fn a_truncated_checkpoint_is_an_error_not_a_panic() {
+        let checkpoint = GroupCheckpoint {
             applied: None,
             membership: StoredMembership::default(),
-            below: StoredMembership::default(),
-            owner: Bytes::new(),
+            snapshot_membership: StoredMembership::default(),
+            state: Bytes::new(),
         };
-        let whole = encode_image(&image).unwrap();
+        let whole = encode_checkpoint(&checkpoint).unwrap();
         for cut in 0..whole.len() {
-            assert!(decode_image(whole.slice(..cut)).is_err(), "cut at {cut}");
+            assert!(
+                decode_checkpoint(whole.slice(..cut)).is_err(),
+                "cut at {cut}"
+            );
         }
     }
 }

@@ -1,17 +1,17 @@
 //! The handle to one Raft group: opening, proposing, compacting and closing.
 
-use super::exchange::{Exchange, Registration};
 use super::handle::RaftHandle;
 use super::log_store::LogStore;
-use super::network::Network;
+use super::network::GroupNetwork;
 use super::progress::ReplicationProgress;
-use super::proposal::{Pending, ProposeError};
+use super::proposal::{PendingProposal, ProposeError};
 use super::proposal_queue::ProposalQueue;
-use super::role::{OnRole, Role, RoleCell};
-use super::state_machine::{Apply, Machine, OwnerHandle, entry_id};
+use super::role::{OnRole, Role, RoleTracker};
+use super::router::{GroupRouter, Registration};
+use super::state_machine::{StateMachine, StateMachineAdapter, StateMachineHandle, entry_id};
 use super::throttle::Throttle;
 use super::transport::Transport;
-use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
+use super::types::{DiskId, ElectionTimers, Proposal, Stamp, TypeConfig};
 use super::voter_cache::VoterCache;
 use futures_util::future::BoxFuture;
 use logd_proto::collect::CollectBTree;
@@ -31,9 +31,9 @@ const NEVER_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
 /// The connections between a group and its peers.
 #[derive(Clone)]
-pub struct Links {
+pub struct GroupLinks {
     pub transport: Arc<dyn Transport>,
-    pub exchange: Exchange,
+    pub router: GroupRouter,
     /// Limits the rate of replication to learners.
     pub throttle: Throttle,
 }
@@ -45,19 +45,19 @@ pub struct GroupSpec {
     pub replica: DiskId,
     /// The initial voters, if this replica bootstraps the group. They are used only if its log is
     /// empty. Any other replica waits for a leader to contact it.
-    pub founders: Option<BTreeSet<DiskId>>,
+    pub bootstrap_voters: Option<BTreeSet<DiskId>>,
     pub stamp: Stamp,
-    pub timers: Timers,
+    pub timers: ElectionTimers,
     /// This replica votes only while it holds this index: it acknowledged it before its files were damaged.
     pub floor: u64,
     /// How often the group was recovered by force: replicas of another generation are ignored.
     pub generation: u32,
     /// The term of the last forced recovery or failover; 0 for none. A replica votes only once it holds
     /// an entry of that term: earlier ones name voters that no longer count.
-    pub begins: u64,
+    pub recovery_term: u64,
     /// The entries are clients' records, which a full disk rejects.
     pub client_data: bool,
-    pub links: Links,
+    pub links: GroupLinks,
     pub on_role: OnRole,
 }
 
@@ -73,23 +73,23 @@ pub enum OpenError {
 }
 
 /// One replicated log. Dropping the handle does not stop the group: see [`RaftGroup::close`].
-pub struct Group<A: Apply> {
+pub struct RaftGroup<A: StateMachine> {
     name: String,
     pub(super) replica: DiskId,
     pub(super) raft: RaftHandle,
     pub(super) server_metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     pub(super) voter_cache: VoterCache,
     pub progress: Arc<ReplicationProgress>,
-    pub(super) machine: Machine,
+    pub(super) machine: StateMachineAdapter,
     pub(crate) proposals: Arc<ProposalQueue>,
-    owner: OwnerHandle<A>,
-    pub(crate) role: Arc<RoleCell>,
+    state: StateMachineHandle<A>,
+    pub(crate) role: Arc<RoleTracker>,
     key: LogKey,
     delays_commits: Arc<AtomicBool>,
-    pub(super) exchange: Exchange,
+    pub(super) router: GroupRouter,
 }
 
-impl<A: Apply> std::fmt::Debug for Group<A> {
+impl<A: StateMachine> std::fmt::Debug for RaftGroup<A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Group")
             .field("name", &self.name)
@@ -98,13 +98,13 @@ impl<A: Apply> std::fmt::Debug for Group<A> {
     }
 }
 
-impl<A: Apply> Group<A> {
+impl<A: StateMachine> RaftGroup<A> {
     /// Opens the group on its log. Bootstraps it if the log is empty and the spec has voters, and
     /// starts an election if this replica is the only voter.
     ///
     /// # Errors
     /// If its log or captured state cannot be read, or openraft refuses to start on them.
-    pub async fn open(spec: GroupSpec, log: Log, owner: A) -> Result<Self, OpenError> {
+    pub async fn open(spec: GroupSpec, log: Log, state: A) -> Result<Self, OpenError> {
         let on_log = |source| OpenError::Log {
             group: spec.name.clone(),
             source,
@@ -113,33 +113,34 @@ impl<A: Apply> Group<A> {
             group: spec.name.clone(),
             why,
         };
-        let role = Arc::new(RoleCell::new(
+        let role = Arc::new(RoleTracker::new(
             spec.replica,
             spec.floor,
-            spec.begins,
+            spec.recovery_term,
             spec.on_role.clone(),
         ));
         let key = log.key();
         let fresh = log.bounds().last.is_none() && log.vote().is_none();
         let store = LogStore::new(log.clone(), spec.stamp.clone(), role.clone()).map_err(on_log)?;
-        let (machine, owner) = Machine::open(owner, log.clone(), role.clone()).map_err(on_log)?;
+        let (machine, state) =
+            StateMachineAdapter::open(state, log.clone(), role.clone()).map_err(on_log)?;
         let delays_commits = Arc::new(AtomicBool::new(spec.client_data));
-        let full_disks = spec.client_data.then(|| spec.links.exchange.full.clone());
+        let full_disks = spec
+            .client_data
+            .then(|| spec.links.router.full_disks.clone());
         let transport = Arc::downgrade(&spec.links.transport);
         let progress = Arc::new(ReplicationProgress::new(transport, full_disks, log.clone()));
-        let network = Network {
+        let network = GroupNetwork {
             replica: spec.replica,
             progress: progress.clone(),
-            uses_credit: spec.timers == Timers::None,
-            retries: spec
-                .client_data
-                .then(|| spec.links.exchange.retries.clone()),
+            uses_credit: spec.timers == ElectionTimers::None,
+            retries: spec.client_data.then(|| spec.links.router.retries.clone()),
             delays_commits: delays_commits.clone(),
             key,
             generation: spec.generation,
             transport: spec.links.transport.clone(),
             throttle: spec.links.throttle.clone(),
-            candidacy: spec.links.exchange.candidacy(role.clone(), log.clone()),
+            eligibility: spec.links.router.eligibility(role.clone(), log.clone()),
             log: log.clone(),
         };
         let started = start_core(&spec, network, store, machine.clone()).await;
@@ -147,21 +148,21 @@ impl<A: Apply> Group<A> {
         progress.start(raft.metrics());
         // Neither openraft nor logd reads this subset of `metrics`, which the core would clone in every pass.
         raft.data_metrics().freeze();
-        let exchange = spec.links.exchange.clone();
-        let proposals = ProposalQueue::new(raft.clone(), log.clone(), exchange.scheduler.clone());
-        let inbox = machine.inbox().clone();
+        let router = spec.links.router.clone();
+        let proposals = ProposalQueue::new(raft.clone(), log.clone(), router.scheduler.clone());
+        let snapshot_receiver = machine.snapshot_receiver().clone();
         let registration = Registration {
             replica: spec.replica,
             generation: spec.generation,
             timers: spec.timers,
             client_data: spec.client_data,
         };
-        exchange.open(
+        router.open(
             registration,
             log,
             raft.clone(),
             role.clone(),
-            inbox,
+            snapshot_receiver,
             progress.clone(),
         );
         let group = Self {
@@ -173,14 +174,14 @@ impl<A: Apply> Group<A> {
             progress,
             machine,
             proposals,
-            owner,
+            state,
             role,
             key,
             delays_commits,
-            exchange,
+            router,
         };
-        if let Some(founders) = spec.founders.filter(|_| fresh) {
-            initialize(&group.raft, founders)
+        if let Some(bootstrap_voters) = spec.bootstrap_voters.filter(|_| fresh) {
+            initialize(&group.raft, bootstrap_voters)
                 .await
                 .map_err(raft_error)?;
         } else if group.raft.voter_ids().eq([spec.replica]) && group.may_vote() {
@@ -194,13 +195,13 @@ impl<A: Apply> Group<A> {
     ///
     /// # Errors
     /// If the group is initialized already, or its core has ended.
-    pub fn found_late(
+    pub fn bootstrap(
         &self,
-        founders: BTreeSet<DiskId>,
+        bootstrap_voters: BTreeSet<DiskId>,
     ) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            let founded = initialize(&self.raft, founders).await;
-            founded.map_err(ProposeError::ChangeRefused)
+            let initialized = initialize(&self.raft, bootstrap_voters).await;
+            initialized.map_err(ProposeError::ChangeRefused)
         })
     }
 
@@ -215,8 +216,8 @@ impl<A: Apply> Group<A> {
 
     /// Records that a replica no longer leads: its broker has restarted, or has reported that
     /// itself.
-    pub fn abandoned_by(&self, leader: DiskId) {
-        self.role.abandoned_by(leader);
+    pub fn on_leader_gone(&self, leader: DiskId) {
+        self.role.on_leader_gone(leader);
     }
 
     /// Notes that this replica has acknowledged an index: it votes only while it holds it.
@@ -225,15 +226,15 @@ impl<A: Apply> Group<A> {
     }
 
     /// Records a replica's own report that it leads in `term`.
-    pub fn leads_after_all(&self, leader: DiskId, term: u64) {
-        self.role.leads_after_all(leader, term);
+    pub fn on_leader_claim(&self, leader: DiskId, term: u64) {
+        self.role.on_leader_claim(leader, term);
     }
 
     /// Whether this replica's disk holds everything that it ever acknowledged. Entries that are not
     /// durable yet do not count: a power loss would take them, and the replica would vote without
     /// them if it no longer knew that they were missing.
     pub fn may_vote(&self) -> bool {
-        let synced = self.machine.synced();
+        let synced = self.machine.last_durable();
         self.role
             .may_vote(synced.map_or((0, 0), |id| (id.term, id.index)))
     }
@@ -244,7 +245,7 @@ impl<A: Apply> Group<A> {
         last.map_or((0, 0), |id| (id.term, id.index))
     }
 
-    /// Wakes whenever [`Group::role`] may have changed.
+    /// Wakes whenever [`RaftGroup::role`] may have changed.
     pub fn role_changes(&self) -> logd_base::watch::Receiver<()> {
         self.role.changes()
     }
@@ -253,7 +254,7 @@ impl<A: Apply> Group<A> {
     ///
     /// # Errors
     /// [`ProposeError::NotLeader`] when the deadline passes first.
-    pub async fn serving(&self, deadline: Duration) -> Result<Role, ProposeError> {
+    pub async fn wait_until_serving(&self, deadline: Duration) -> Result<Role, ProposeError> {
         let mut changes = self.role_changes();
         let serving = async {
             loop {
@@ -281,21 +282,21 @@ impl<A: Apply> Group<A> {
     ///
     /// # Errors
     /// [`ProposeError::Stopped`] if the group's core has ended.
-    pub async fn propose(&self, proposal: Proposal) -> Result<Pending, ProposeError> {
+    pub async fn propose(&self, proposal: Proposal) -> Result<PendingProposal, ProposeError> {
         self.proposals.propose(proposal, None).await
     }
 
-    /// As [`Group::propose`], but the entry is appended in `term` or not at all. The Raft core
+    /// As [`RaftGroup::propose`], but the entry is appended in `term` or not at all. The Raft core
     /// compares the terms, so no election can come between the check and the append.
     ///
     /// # Errors
-    /// [`ProposeError::Stopped`] if the group's core has ended. In another term the [`Pending`]
+    /// [`ProposeError::Stopped`] if the group's core has ended. In another term the [`PendingProposal`]
     /// resolves to [`ProposeError::NotLeader`].
     pub async fn propose_in_term(
         &self,
         proposal: Proposal,
         term: u64,
-    ) -> Result<Pending, ProposeError> {
+    ) -> Result<PendingProposal, ProposeError> {
         self.proposals.propose(proposal, Some(term)).await
     }
 
@@ -305,8 +306,8 @@ impl<A: Apply> Group<A> {
     }
 
     /// Reads the state machine under the lock that applies entries, so `f` must be quick.
-    pub fn with_owner<T>(&self, f: impl FnOnce(&A) -> T) -> T {
-        self.owner.with(f)
+    pub fn with_state<T>(&self, f: impl FnOnce(&A) -> T) -> T {
+        self.state.with(f)
     }
 
     /// Moves the snapshot to the state machine's snapshot point, and purges the log below it.
@@ -317,14 +318,14 @@ impl<A: Apply> Group<A> {
         Box::pin(async move {
             let stopped =
                 |e: openraft::errors::Fatal<TypeConfig>| ProposeError::Stopped(e.to_string());
-            self.machine.inbox().sweep();
+            self.machine.snapshot_receiver().discard_if_stalled();
             let Some(point) = self.machine.point() else {
                 return Ok(());
             };
-            let cut = self.machine.log().bounds().purged;
-            if cut.is_none_or(|cut| cut.index < point.index) {
+            let purge = self.machine.log().bounds().purged;
+            if purge.is_none_or(|purge| purge.index < point.index) {
                 // A restart must find a state that is no older than what is purged.
-                let kept = self.machine.keep_state();
+                let kept = self.machine.save_state();
                 kept.map_err(|e| ProposeError::Stopped(e.to_string()))?;
             }
             self.raft.trigger().snapshot().await.map_err(stopped)?;
@@ -339,35 +340,35 @@ impl<A: Apply> Group<A> {
             let purged = self.raft.metrics().borrow_watched().purged;
             let log = self.machine.log();
             let Some(upto) = purged.as_ref().map(entry_id).filter(|upto| {
-                let cut = log.bounds().purged;
-                cut.is_none_or(|cut| cut.index < upto.index)
+                let purge = log.bounds().purged;
+                purge.is_none_or(|purge| purge.index < upto.index)
             }) else {
                 return Ok(());
             };
-            let cut = log.purge_to(upto, Box::new(|_| {}));
-            cut.map_err(|e| ProposeError::Stopped(e.to_string()))
+            let purge = log.purge_to(upto, Box::new(|_| {}));
+            purge.map_err(|e| ProposeError::Stopped(e.to_string()))
         })
     }
 
     /// Whether the log has no entries of earlier terms left, so that a new replica starts from a
     /// snapshot.
-    pub fn begins_with(&self, term: u64) -> bool {
+    pub fn is_purged_before_term(&self, term: u64) -> bool {
         let purged = self.machine.log().bounds().purged;
         term == 0 || purged.is_some_and(|id| id.term >= term)
     }
 
     /// Describes the positions of the snapshot and of the purge, for diagnostics.
-    pub fn cut(&self) -> String {
+    pub fn describe_snapshot_progress(&self) -> String {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (named, bounds) = (self.machine.point(), self.machine.log().bounds());
+        let (point, bounds) = (self.machine.point(), self.machine.log().bounds());
         let [snapshot, purged, applied] =
             [&metrics.snapshot, &metrics.purged, &metrics.last_applied]
                 .map(|id| id.as_ref().map(|id| id.index()));
         format!(
             "to go to {:?}, the snapshot is at {snapshot:?}, the log cut at {purged:?} (on disk {:?}), \
              applied up to {applied:?}",
-            named.map(|p| p.index),
+            point.map(|p| p.index),
             bounds.purged.map(|p| p.index),
         )
     }
@@ -386,7 +387,7 @@ impl<A: Apply> Group<A> {
     /// Stops the group's tasks. Proposals that are still queued get no result.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.exchange.close(&self.key);
+            self.router.close(&self.key);
             if let Err(error) = self.raft.shutdown().await {
                 tracing::warn!(group = self.name, %error, "a group's task ended badly");
             }
@@ -397,26 +398,26 @@ impl<A: Apply> Group<A> {
 /// Writes the first membership entry and starts an election. If two replicas both do so, they write
 /// the same entry, and one of them is elected.
 async fn initialize(
-    raft: &Raft<TypeConfig, Machine>,
-    founders: BTreeSet<DiskId>,
+    raft: &Raft<TypeConfig, StateMachineAdapter>,
+    bootstrap_voters: BTreeSet<DiskId>,
 ) -> Result<(), String> {
     // Addresses can change, so they come from the cluster metadata and are not stored here.
-    let nodes: BTreeMap<_, _> = founders
+    let nodes: BTreeMap<_, _> = bootstrap_voters
         .into_iter()
         .map(|id| (id, BasicNode::default()))
         .collect_btree();
-    let founded = raft.initialize(nodes).await;
-    founded.map_err(|e| e.to_string())
+    let initialized = raft.initialize(nodes).await;
+    initialized.map_err(|e| e.to_string())
 }
 
 /// Boxed, so that openraft is compiled in this crate and not in each one that opens a group.
 fn start_core(
     spec: &GroupSpec,
-    network: Network,
+    network: GroupNetwork,
     mut store: LogStore,
-    machine: Machine,
-) -> BoxFuture<'_, Result<Raft<TypeConfig, Machine>, String>> {
-    if spec.timers == Timers::Own {
+    machine: StateMachineAdapter,
+) -> BoxFuture<'_, Result<Raft<TypeConfig, StateMachineAdapter>, String>> {
+    if spec.timers == ElectionTimers::Own {
         store.skip_startup_lease();
     }
     Box::pin(async move {
@@ -424,8 +425,8 @@ fn start_core(
         let raft = built.map_err(|e| e.to_string())?;
         match spec.timers {
             // Its heartbeats must not wait behind the partitions.
-            Timers::Own => raft.run(),
-            Timers::None => spec.links.exchange.scheduler.enter(|| raft.run()),
+            ElectionTimers::Own => raft.run(),
+            ElectionTimers::None => spec.links.router.scheduler.enter(|| raft.run()),
         }
         // Until openraft's core has run once, its metrics are empty and do not even show that this
         // replica is the only voter.
@@ -436,7 +437,7 @@ fn start_core(
 }
 
 fn config(spec: &GroupSpec) -> Result<Arc<Config>, String> {
-    let ticks = spec.timers == Timers::Own;
+    let ticks = spec.timers == ElectionTimers::Own;
     // Without ticks, the first is the timeout of a heartbeat, and the second that of a vote request. openraft takes the
     // third as its lease, which only writes would renew. The brokers' heartbeats provide the lease instead.
     let (heartbeat, election_min, election_max) = match ticks {

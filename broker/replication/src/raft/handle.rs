@@ -1,6 +1,6 @@
 //! A handle to openraft whose type does not expose openraft's.
 
-use super::state_machine::Machine;
+use super::state_machine::StateMachineAdapter;
 use super::types::TypeConfig;
 use openraft::Raft;
 use std::borrow::Borrow;
@@ -12,16 +12,16 @@ use std::sync::Arc;
 /// To prove a future `Send`, rustc visits every type that it can reach, and in an `async_trait` method it caches little
 /// of that. openraft's types cost seconds for each such method that reaches a partition. The search stops at `dyn`.
 #[derive(Clone)]
-pub(super) struct RaftHandle(Arc<dyn Borrow<Raft<TypeConfig, Machine>> + Send + Sync>);
+pub(super) struct RaftHandle(Arc<dyn Borrow<Raft<TypeConfig, StateMachineAdapter>> + Send + Sync>);
 
 impl RaftHandle {
-    pub(super) fn new(raft: Raft<TypeConfig, Machine>) -> Self {
+    pub(super) fn new(raft: Raft<TypeConfig, StateMachineAdapter>) -> Self {
         Self(Arc::new(raft))
     }
 }
 
 impl Deref for RaftHandle {
-    type Target = Raft<TypeConfig, Machine>;
+    type Target = Raft<TypeConfig, StateMachineAdapter>;
 
     fn deref(&self) -> &Self::Target {
         (*self.0).borrow()

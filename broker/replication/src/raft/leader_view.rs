@@ -1,7 +1,7 @@
 //! A copy of a serving leader's term and voters, which can be used without the group's locks.
 
-use super::group::Group;
-use super::state_machine::Apply;
+use super::group::RaftGroup;
+use super::state_machine::StateMachine;
 use super::types::DiskId;
 use super::voter_cache::InlineVoters;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -15,11 +15,11 @@ pub(crate) struct LeaderView {
 
 impl LeaderView {
     /// `None` unless the replica serves, during a leadership transfer, and for a joint or large configuration.
-    pub fn of<A: Apply>(group: &Group<A>) -> Option<Self> {
+    pub fn of<A: StateMachine>(group: &RaftGroup<A>) -> Option<Self> {
         let term = group
             .role
             .serving_term()
-            .filter(|_| group.role.heir().is_none())?;
+            .filter(|_| group.role.transferee().is_none())?;
         // Read before the voters, so that a change in between outdates the view.
         let metrics_version = group.server_metrics.version();
         let voters = InlineVoters::of(&group.server_metrics.borrow_watched().membership_config)?;
@@ -31,7 +31,7 @@ impl LeaderView {
     }
 
     /// Whether the voters may have changed.
-    pub fn is_outdated<A: Apply>(&self, group: &Group<A>) -> bool {
+    pub fn is_outdated<A: StateMachine>(&self, group: &RaftGroup<A>) -> bool {
         self.metrics_version != group.server_metrics.version()
     }
 

@@ -7,11 +7,11 @@
 //! A broker that receives the leader's heartbeats votes for no other replica (see `router`). So an
 //! election needs a majority that has lost the leader, whatever a single broker believes.
 
-use super::group::Group;
+use super::group::RaftGroup;
 use super::proposal::ProposeError;
-use super::role::RoleCell;
-use super::state_machine::Apply;
-use super::types::{DiskId, LeaderId, Outcome, Proposal, RaftVote, TypeConfig, log_id};
+use super::role::RoleTracker;
+use super::state_machine::StateMachine;
+use super::types::{ApplyResult, DiskId, LeaderId, Proposal, RaftVote, TypeConfig, log_id};
 use super::vote::vote_ignoring_lease;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
@@ -23,13 +23,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// How long a leadership transfer may take before the leader steps down.
-const HAND_OVER: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a transfer waits for a successor that lacks entries because its disk was full.
 const FULL_SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
 /// The interval between a leader's attempts to step down.
-const STEP_DOWN_AGAIN: Duration = Duration::from_millis(100);
+const STEP_DOWN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the caller of a failed transfer waits for the next term.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -39,11 +39,11 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout of occasional proposals. Their callers visit groups in turn, so a group without a
 /// majority must not hold up the others.
-const SELDOM_PATIENCE: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a replica knows about its group's leadership, and its own fitness for an election.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Outlook {
+pub struct ElectionState {
     /// The replica is a voter. False if no leader has contacted it yet.
     pub votes: bool,
     /// The leader of `term`, unless it is known to have stopped leading.
@@ -62,7 +62,7 @@ fn stopped(error: Fatal<TypeConfig>) -> ProposeError {
 }
 
 /// Waits until another replica leads in a later term.
-async fn elsewhere(role: &RoleCell, me: DiskId, term: u64) {
+async fn wait_for_other_leader(role: &RoleTracker, me: DiskId, term: u64) {
     let mut changes = role.changes();
     loop {
         changes.mark_unchanged();
@@ -78,22 +78,25 @@ async fn elsewhere(role: &RoleCell, me: DiskId, term: u64) {
 ///
 /// # Errors
 /// If the group's core has ended.
-pub async fn lead_after<A: Apply>(group: &Group<A>, term: u64) -> Result<(), ProposeError> {
+pub async fn reelect_after<A: StateMachine>(
+    group: &RaftGroup<A>,
+    term: u64,
+) -> Result<(), ProposeError> {
     // A leader that votes for itself stays the leader of its old term, so the vote goes to an ID that is not a member.
-    let nobody = !group.replica;
-    group.step_down(group.role().term, term, nobody).await;
+    let non_member = !group.replica;
+    group.step_down(group.role().term, term, non_member).await;
     group.raft.trigger().elect(false).await.map_err(stopped)
 }
 
-impl<A: Apply> Group<A> {
-    pub fn outlook(&self) -> Outlook {
+impl<A: StateMachine> RaftGroup<A> {
+    pub fn election_state(&self) -> ElectionState {
         let role = self.role();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let leads = metrics.state == ServerState::Leader && !self.role.has_resigned();
         let last = self.last_entry();
         let votes = !matches!(metrics.state, ServerState::Learner | ServerState::Shutdown);
-        Outlook {
+        ElectionState {
             votes: votes && self.role.may_vote(last) && !self.role.is_fenced(),
             // A restart does not restore leadership, so an old vote for this replica does not make
             // it the leader.
@@ -110,14 +113,14 @@ impl<A: Apply> Group<A> {
     }
 
     /// True if this replica is the group's only voter.
-    pub fn is_alone(&self) -> bool {
+    pub fn is_only_voter(&self) -> bool {
         let metrics = self.server_metrics.borrow_watched();
         self.voter_cache
             .is_only_voter(&metrics.membership_config, self.replica)
     }
 
     /// The voters. A joint configuration has two sets, and an election needs a majority of each.
-    pub fn electorates(&self) -> Vec<BTreeSet<DiskId>> {
+    pub fn voter_sets(&self) -> Vec<BTreeSet<DiskId>> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -139,14 +142,14 @@ impl<A: Apply> Group<A> {
     }
 
     /// Whether records cannot be committed now, because too many voters have full disks.
-    pub fn lacks_room(&self) -> bool {
-        let full = &self.exchange.full;
+    pub fn majority_lacks_space(&self) -> bool {
+        let full = &self.router.full_disks;
         !full.is_empty() && !self.has_majority(|voter| !full.contains(voter))
     }
 
     /// Whether another replica is a voter that can get the whole log. One that lacks entries and had no space for records
     /// gets some time: it may have written them since.
-    pub async fn can_succeed(&self, successor: DiskId) -> bool {
+    pub async fn can_be_successor(&self, successor: DiskId) -> bool {
         let mut changes = self.raft.metrics();
         let decided = async {
             loop {
@@ -154,7 +157,7 @@ impl<A: Apply> Group<A> {
                 if successor == self.replica || !members.voters.contains(&successor) {
                     return false;
                 }
-                if members.lag(successor) == 0 || !self.exchange.full.contains(successor) {
+                if members.lag(successor) == 0 || !self.router.full_disks.contains(successor) {
                     return true;
                 }
                 if changes.changed().await.is_err() {
@@ -168,12 +171,12 @@ impl<A: Apply> Group<A> {
     }
 
     /// Whether this replica may campaign, and its disk completes a flush. It waits as long as the disk does.
-    pub async fn proves_flush(&self) -> bool {
+    pub async fn can_campaign_and_flush(&self) -> bool {
         let (log, (done, flushed)) = (self.machine.log(), tokio::sync::oneshot::channel());
-        let candidacy = self.exchange.candidacy(self.role.clone(), log.clone());
+        let eligibility = self.router.eligibility(self.role.clone(), log.clone());
         let on_flushed = move |outcome: std::io::Result<()>| drop(done.send(outcome));
-        self.outlook().votes
-            && candidacy.obstacle().is_none()
+        self.election_state().votes
+            && eligibility.ineligibility().is_none()
             && matches!(log.rewrite_vote(Box::new(on_flushed)), Ok(true))
             && matches!(flushed.await, Ok(Ok(())))
     }
@@ -182,7 +185,7 @@ impl<A: Apply> Group<A> {
     ///
     /// # Errors
     /// If the group's core has ended.
-    pub async fn take_over(&self) -> Result<(), ProposeError> {
+    pub async fn campaign(&self) -> Result<(), ProposeError> {
         let vote = self.raft.metrics().borrow_watched().vote;
         if self.is_fresh() || vote.leader_id.voted_for == self.replica {
             // A transfer must name the leader that it comes from, and there is none here. Either
@@ -205,33 +208,33 @@ impl<A: Apply> Group<A> {
     ///
     /// # Errors
     /// If the group's core has ended, or leadership has not moved.
-    pub async fn hand_over(&self, to: DiskId) -> Result<(), ProposeError> {
+    pub async fn transfer_leadership(&self, to: DiskId) -> Result<(), ProposeError> {
         let before = self.role();
         if before.leader != Some(self.replica) {
             return Err(ProposeError::NotLeader {
                 leader: before.leader,
             });
         }
-        self.role.hands_over(before.term, self.replica, to);
+        self.role.on_transfer(before.term, self.replica, to);
         let (role, raft) = (self.role.clone(), self.raft.clone());
         let (me, term) = (self.replica, before.term);
         let step_down = self.step_down(term, term + 1, to);
-        let handed = tokio::spawn(async move {
+        let transfer = tokio::spawn(async move {
             let moved = async {
                 raft.trigger().transfer_leader(to).await.map_err(stopped)?;
-                elsewhere(&role, me, term).await;
+                wait_for_other_leader(&role, me, term).await;
                 Ok(())
             };
-            if let Ok(moved) = tokio::time::timeout(HAND_OVER, moved).await {
+            if let Ok(moved) = tokio::time::timeout(TRANSFER_TIMEOUT, moved).await {
                 return moved;
             }
             // The new term needs the disk, which may hang.
             drop(tokio::time::timeout(STEP_DOWN_TIMEOUT, tokio::spawn(step_down)).await);
             Err(ProposeError::ChangeRefused(format!(
-                "replica {to} did not take the leadership over within {HAND_OVER:?}"
+                "replica {to} did not take the leadership over within {TRANSFER_TIMEOUT:?}"
             )))
         });
-        handed
+        transfer
             .await
             .unwrap_or_else(|e| Err(ProposeError::Stopped(e.to_string())))
     }
@@ -263,7 +266,7 @@ impl<A: Apply> Group<A> {
                 // A vote needs the whole log. Earlier proposals may have been written only since.
                 let last = log.bounds().last.map(|id| log_id(id.term, id.index));
                 match vote_ignoring_lease(&raft, VoteRequest::new(next, last)).await {
-                    Ok(response) if !response.vote_granted => sleep(STEP_DOWN_AGAIN).await,
+                    Ok(response) if !response.vote_granted => sleep(STEP_DOWN_RETRY_INTERVAL).await,
                     _ => return,
                 }
             }
@@ -271,16 +274,16 @@ impl<A: Apply> Group<A> {
     }
 
     /// Whether the heartbeats of this replica's leader arrive.
-    pub fn hears_leader(&self) -> bool {
+    pub fn has_leader_heartbeat(&self) -> bool {
         let leader = self.role().leader;
-        leader.is_some_and(|leader| (self.exchange.hears)(leader))
+        leader.is_some_and(|leader| (self.router.has_heartbeat_from)(leader))
     }
 
     /// Sends every member a heartbeat: it learns who leads, and the leader learns what it lacks.
     ///
     /// # Errors
     /// If the group's core has ended.
-    pub async fn hail(&self) -> Result<(), ProposeError> {
+    pub async fn send_heartbeats(&self) -> Result<(), ProposeError> {
         self.raft.trigger().heartbeat().await.map_err(stopped)
     }
 
@@ -289,17 +292,17 @@ impl<A: Apply> Group<A> {
     /// # Errors
     /// As [`RaftGroup::propose`] and its result. Also if no majority confirms this leader, or
     /// commits the entry in time.
-    pub async fn propose_seldom(&self, proposal: Proposal) -> Result<Outcome, ProposeError> {
+    pub async fn propose_and_wait(&self, proposal: Proposal) -> Result<ApplyResult, ProposeError> {
         self.check_majority().await?;
         let done = async { self.propose(proposal).await?.await };
-        tokio::time::timeout(SELDOM_PATIENCE, done)
+        tokio::time::timeout(PROPOSAL_TIMEOUT, done)
             .await
             .unwrap_or(Err(ProposeError::Unknown))
     }
 
     /// For rare proposals, which a leader without a majority should refuse instead of appending them.
     pub(super) async fn check_majority(&self) -> Result<(), ProposeError> {
-        if self.is_alone() {
+        if self.is_only_voter() {
             return Ok(());
         }
         self.confirm_leadership(MAJORITY_TIMEOUT).await

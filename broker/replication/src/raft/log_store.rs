@@ -7,7 +7,7 @@
 //! same one. Payloads are opaque: the group's [`Stamp`] patches the offset into them.
 
 use super::codec::{decode_membership, decode_vote, encode_membership, encode_vote};
-use super::role::RoleCell;
+use super::role::RoleTracker;
 use super::runtime::ReadThreads;
 use super::types::{
     ControlKind, EntryKind, LogId, Payload, Proposal, RaftEntry, RaftVote, Stamp, TypeConfig,
@@ -16,7 +16,7 @@ use super::types::{
 use crate::metrics;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
-use logd_storage::{Entry, EntryId, Kind, Log, ReadError};
+use logd_storage::{Entry, EntryId, Log, LogEntryKind, ReadError};
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
@@ -39,12 +39,12 @@ pub(super) static REPLICATION_READS: ReadThreads = ReadThreads::new();
 pub(super) struct LogStore {
     log: Log,
     stamp: Stamp,
-    role: Arc<RoleCell>,
+    role: Arc<RoleTracker>,
     skips_startup_lease: bool,
 }
 
 impl LogStore {
-    pub fn new(log: Log, stamp: Stamp, role: Arc<RoleCell>) -> io::Result<Self> {
+    pub fn new(log: Log, stamp: Stamp, role: Arc<RoleTracker>) -> io::Result<Self> {
         let store = Self {
             log,
             stamp,
@@ -52,7 +52,7 @@ impl LogStore {
             skips_startup_lease: false,
         };
         if let Some(vote) = store.vote()? {
-            store.saw_vote(&vote);
+            store.on_vote(&vote);
         }
         Ok(store)
     }
@@ -64,8 +64,8 @@ impl LogStore {
         self.skips_startup_lease = true;
     }
 
-    fn saw_vote(&self, vote: &RaftVote) {
-        self.role.saw_vote(vote);
+    fn on_vote(&self, vote: &RaftVote) {
+        self.role.on_vote(vote);
         self.log
             .set_follower(!self.role.leads_in(vote.leader_id.term));
     }
@@ -81,7 +81,7 @@ impl LogStore {
         };
         let control = |number: u8, body: Bytes| Entry {
             id,
-            kind: Kind::Control(number),
+            kind: LogEntryKind::Control(number),
             base_offset,
             records: 0,
             max_timestamp: -1,
@@ -107,7 +107,7 @@ impl LogStore {
                     };
                     Entry {
                         id,
-                        kind: Kind::Data,
+                        kind: LogEntryKind::Data,
                         base_offset,
                         records: p.records,
                         max_timestamp: p.max_timestamp,
@@ -141,10 +141,10 @@ fn is_purged(error: &io::Error) -> bool {
 pub(super) fn from_stored(e: Entry) -> io::Result<RaftEntry> {
     let id = to_log_id(e.id);
     let payload = match e.kind {
-        Kind::Control(BLANK) => Payload::Blank,
-        Kind::Control(MEMBERSHIP) => Payload::Membership(decode_membership(&e.body)?),
-        Kind::Control(number) => normal(EntryKind::Control(ControlKind::new(number)), e),
-        Kind::Data => normal(EntryKind::Data, e),
+        LogEntryKind::Control(BLANK) => Payload::Blank,
+        LogEntryKind::Control(MEMBERSHIP) => Payload::Membership(decode_membership(&e.body)?),
+        LogEntryKind::Control(number) => normal(EntryKind::Control(ControlKind::new(number)), e),
+        LogEntryKind::Data => normal(EntryKind::Data, e),
     };
     Ok(RaftEntry::new(id, payload))
 }
@@ -167,7 +167,7 @@ fn to_log_id(id: EntryId) -> LogId {
 
 /// Waits until storage says that the operation is durable.
 pub(super) async fn durable(
-    start: impl FnOnce(logd_storage::Done) -> io::Result<()>,
+    start: impl FnOnce(logd_storage::DoneCallback) -> io::Result<()>,
 ) -> io::Result<()> {
     let (tx, rx) = tokio::sync::oneshot::channel();
     start(Box::new(move |result| {
@@ -283,7 +283,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
         let bytes = encode_vote(vote);
         durable(|done| self.log.save_vote(bytes, done).map_err(io::Error::other)).await?;
-        self.saw_vote(vote);
+        self.on_vote(vote);
         Ok(())
     }
 
@@ -304,9 +304,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             end_offset += i64::from(entry.records);
             stored.push(entry);
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let done = move |result| {
-            metrics::storage_committed(begun.elapsed());
+            metrics::storage_committed(started.elapsed());
             callback.io_completed(result);
         };
         self.log
@@ -317,9 +317,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let keep = last_log_id.map(|id| id.index());
         // The truncation reads these index entries under the log's lock.
-        if let Some(index) = keep.filter(|index| !self.log.are_rows_cached(*index)) {
+        if let Some(index) = keep.filter(|index| !self.log.is_index_cached(*index)) {
             let log = self.log.clone();
-            Box::pin(REPLICATION_READS.run(move || log.prefetch_rows(index))).await?;
+            Box::pin(REPLICATION_READS.run(move || log.prefetch_index(index))).await?;
         }
         durable(|done| {
             self.log

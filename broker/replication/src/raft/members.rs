@@ -4,10 +4,10 @@
 //! as a learner, which receives entries and does not vote. `cluster` decides who the members should
 //! be.
 
-use super::group::Group;
+use super::group::RaftGroup;
 use super::progress::Members;
-use super::proposal::{ProposeError, refused};
-use super::state_machine::Apply;
+use super::proposal::{ProposeError, to_propose_error};
+use super::state_machine::StateMachine;
 use super::types::{DiskId, Membership, Payload, TypeConfig};
 use futures_util::future::BoxFuture;
 use logd_proto::collect::CollectBTree;
@@ -18,7 +18,7 @@ use openraft::raft::Precondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-impl<A: Apply> Group<A> {
+impl<A: StateMachine> RaftGroup<A> {
     /// The members, and how far the followers are if this replica leads.
     pub fn members(&self) -> Members {
         self.progress.members()
@@ -47,7 +47,7 @@ impl<A: Apply> Group<A> {
     /// voters would then commit alone, while the other still counts itself as a voter and may be chosen in a failover.
     ///
     /// # Errors
-    /// As [`Group::add_learner`]; also if one of them is not a member yet.
+    /// As [`RaftGroup::add_learner`]; also if one of them is not a member yet.
     pub async fn set_voters(&self, voters: BTreeSet<DiskId>) -> Result<(), ProposeError> {
         self.check_majority().await?;
         let stored = self
@@ -74,7 +74,7 @@ impl<A: Apply> Group<A> {
     /// Removes a learner: it is not written to any more.
     ///
     /// # Errors
-    /// As [`Group::add_learner`].
+    /// As [`RaftGroup::add_learner`].
     pub async fn remove_learner(&self, replica: DiskId) -> Result<(), ProposeError> {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([replica])))
             .await
@@ -115,7 +115,7 @@ fn change_refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) ->
         RaftError::APIError(error @ (ChangeMembershipError(_) | PreconditionFailed(_))) => {
             ProposeError::ChangeRefused(error.to_string())
         }
-        RaftError::APIError(other) => refused(other),
+        RaftError::APIError(other) => to_propose_error(other),
         RaftError::Fatal(error) => ProposeError::Stopped(error.to_string()),
     }
 }

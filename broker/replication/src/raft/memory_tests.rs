@@ -1,8 +1,8 @@
 //! The heap and the allocations of three replicas, without sockets. Everything runs on the test's thread, which is the one
 //! that the allocator counts.
 
-use super::test_entries::{Deaf, follower_spec};
-use super::{CallError, Exchange, Group, Proposal, Transport};
+use super::test_entries::{NoopStateMachine, follower_spec};
+use super::{CallError, GroupRouter, Proposal, RaftGroup, Transport};
 use crate::test_support::disk_options;
 use allocation_counter::{AllocationInfo, measure, opt_out};
 use futures_util::FutureExt;
@@ -21,7 +21,7 @@ const KEY: LogKey = LogKey {
     partition: 0,
 };
 
-struct DirectTransport([Exchange; 3]);
+struct DirectTransport([GroupRouter; 3]);
 
 impl Transport for DirectTransport {
     fn call(
@@ -40,7 +40,7 @@ struct Replicas {
     runtime: Runtime,
     disks: [Disk; 3],
     /// The last one leads.
-    groups: Vec<Group<Deaf>>,
+    groups: Vec<RaftGroup<NoopStateMachine>>,
     _transport: Arc<DirectTransport>,
 }
 
@@ -70,25 +70,29 @@ impl Replicas {
                 }
             });
         }
-        let exchange = |_| {
-            Exchange::new(
+        let router = |_| {
+            GroupRouter::new(
                 Arc::new(|_| false),
                 Arc::new(|| true),
                 Arc::new(Default::default),
             )
         };
-        let transport = Arc::new(DirectTransport(std::array::from_fn(exchange)));
+        let transport = Arc::new(DirectTransport(std::array::from_fn(router)));
         let mut groups = Vec::new();
-        for ((disk, exchange), id) in disks.iter().zip(&transport.0).zip(1..) {
-            let mut spec = follower_spec(exchange);
+        for ((disk, router), id) in disks.iter().zip(&transport.0).zip(1..) {
+            let mut spec = follower_spec(router);
             spec.replica = id;
-            spec.founders = (id == 3).then(|| [1, 2, 3].into());
+            spec.bootstrap_voters = (id == 3).then(|| [1, 2, 3].into());
             spec.links.transport = transport.clone();
             let log = disk.open_log(KEY, LogOptions::default()).unwrap();
-            groups.push(runtime.block_on(Group::open(spec, log, Deaf)).unwrap());
+            groups.push(
+                runtime
+                    .block_on(RaftGroup::open(spec, log, NoopStateMachine))
+                    .unwrap(),
+            );
         }
         runtime
-            .block_on(groups[2].serving(Duration::from_secs(1)))
+            .block_on(groups[2].wait_until_serving(Duration::from_secs(1)))
             .unwrap();
         Self {
             runtime,

@@ -8,15 +8,14 @@
 //! This module does not interpret entries. `partition` and `cluster` implement the state machines,
 //! and `logd_storage` stores the logs.
 
-mod candidacy;
 mod catch_up;
 mod codec;
 mod commit_delay;
 mod countdown;
-mod exchange;
-mod files;
+mod eligibility;
+mod entry_chunks;
 mod flow_control;
-mod force;
+mod forced_recovery;
 mod group;
 mod handle;
 mod lane;
@@ -27,15 +26,16 @@ mod members;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod network;
-mod parcels;
 mod pipeline;
 mod progress;
 mod proposal;
 mod proposal_queue;
 mod replay;
 mod role;
+mod router;
 mod runtime;
 mod single_copy;
+mod snapshot_files;
 mod snapshot_install;
 mod state_machine;
 mod sync_state;
@@ -47,11 +47,11 @@ mod voter_cache;
 mod wire;
 
 #[cfg(test)]
-mod files_tests;
-#[cfg(test)]
 mod group_tests;
 #[cfg(test)]
 mod memory_tests;
+#[cfg(test)]
+mod snapshot_files_tests;
 #[cfg(test)]
 mod snapshot_tests;
 #[cfg(test)]
@@ -62,27 +62,30 @@ pub(crate) mod test_entries;
 pub use catch_up::{DiskLoad, ReceiverLimits};
 pub use codec::CodecError;
 pub use countdown::Countdown;
-pub use exchange::Exchange;
+pub(crate) use entry_chunks::INLINE_BYTES_MAX;
 pub use flow_control::{DiskSpace, SpaceProbe};
-pub use force::{ForceError, electorates, force_alone, force_alone_saying, replace_log};
-pub use group::{Group, GroupSpec, Links, OpenError};
+pub use forced_recovery::{
+    ForceError, force_single_voter, force_single_voter_with, replace_log, stored_voter_sets,
+};
+pub use group::{GroupLinks, GroupSpec, OpenError, RaftGroup};
 pub use lane::Lane;
 pub(crate) use leader_view::LeaderView;
-pub use leadership::{Outlook, lead_after};
+pub use leadership::{ElectionState, reelect_after};
 #[cfg(feature = "mutants")]
 pub use mutants::TieredMutant;
-pub(crate) use parcels::TOGETHER_BYTES_MAX;
 pub use progress::{LearnerPurpose, Members, ReplicationProgress};
-pub use proposal::{Pending, ProposeError, Refusal};
+pub use proposal::{PendingProposal, ProposalStatus, ProposeError};
 pub use replay::{replay_contents, replay_local};
 pub use role::{OnRole, Role};
+pub use router::GroupRouter;
 pub(crate) use runtime::ReadThreads;
 pub use runtime::{blocking_threads_max, random_id, seed_randomness};
 pub use single_copy::Fence;
-pub use state_machine::{Apply, Committed};
+pub use state_machine::{CommittedEntry, StateMachine};
 pub use sync_state::{CAUGHT_UP_WITHIN, SyncState};
 pub use throttle::Throttle;
-pub use transport::{Alone, CreditFuture, Transport};
+pub use transport::{CreditFuture, NoTransport, Transport};
 pub use types::{
-    CallError, ControlKind, DiskId, EntryKind, Outcome, Proposal, Stamp, Timers, unstamped,
+    ApplyResult, CallError, ControlKind, DiskId, ElectionTimers, EntryKind, Proposal, Stamp,
+    unstamped,
 };

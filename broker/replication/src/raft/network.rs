@@ -10,9 +10,9 @@
 mod peer;
 mod stream;
 
-use super::candidacy::Candidacy;
 use super::catch_up::ReplicaLink;
 use super::commit_delay::CommitDelay;
+use super::eligibility::ElectionEligibility;
 use super::flow_control::RetryPacer;
 use super::lane::LaneSelector;
 use super::pipeline::pipeline;
@@ -35,7 +35,7 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
-use peer::{APPEND_DEADLINE, Peer};
+use peer::{APPEND_DEADLINE, ReplicaClient};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -44,17 +44,17 @@ use stream::AppendStream;
 use tokio::time::Instant;
 
 /// An unreachable peer is tried again this often, unless the [`RetryPacer`] delays it. The transport reconnects by itself.
-const TRY_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Each try reads the log, so a peer that lacks disk space is tried less often.
-const TRY_FULL_AGAIN: Duration = Duration::from_secs(1);
+const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Network {
+pub(super) struct GroupNetwork {
     pub replica: DiskId,
     pub key: LogKey,
     pub generation: u32,
     pub transport: Arc<dyn Transport>,
-    pub candidacy: Candidacy,
+    pub eligibility: ElectionEligibility,
     pub throttle: Throttle,
     pub log: Log,
     pub progress: Arc<ReplicationProgress>,
@@ -66,11 +66,11 @@ pub(super) struct Network {
 
 type Replies<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Peer;
+impl RaftNetworkFactory<TypeConfig> for GroupNetwork {
+    type Network = ReplicaClient;
 
     async fn new_client(&mut self, target: DiskId, _node: &BasicNode) -> Self::Network {
-        Peer {
+        ReplicaClient {
             link: ReplicaLink {
                 group: rpc::GroupId {
                     topic_id: Bytes::copy_from_slice(&self.key.topic),
@@ -89,7 +89,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             },
             from: self.replica,
             retries: self.retries.clone(),
-            candidacy: self.candidacy.clone(),
+            eligibility: self.eligibility.clone(),
             delays_commits: self.delays_commits.clone(),
             is_late: AtomicBool::new(false),
             lanes: LaneSelector::default(),
@@ -98,14 +98,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: DiskId, node: &BasicNode) -> Self::Network {
-        Peer {
+        ReplicaClient {
             sends_heartbeats: true,
             ..self.new_client(target, node).await
         }
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Peer {
+impl RaftNetworkV2<TypeConfig> for ReplicaClient {
     type SnapshotData = Bytes;
 
     async fn append_entries(
@@ -124,7 +124,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let peer: &'s Peer = self;
+        let peer: &'s ReplicaClient = self;
         // openraft sends the next heartbeat only when this one has ended.
         if peer.sends_heartbeats {
             let timeout = option.hard_ttl();
@@ -146,7 +146,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(request, false, option).await
+        self.request_vote(request, false, option).await
     }
 
     async fn pre_vote(
@@ -154,7 +154,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(request, true, option).await
+        self.request_vote(request, true, option).await
     }
 
     async fn full_snapshot(
@@ -176,7 +176,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = wire::transfer_out(&request);
+        let request = wire::encode_transfer_request(&request);
         // openraft's transferee waits until it has flushed the leader's last entry. After a restart, only an append tells
         // it that it has, and an idle partition sends none.
         let confirm_log = async {
@@ -203,12 +203,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let (progress, to) = (self.link.progress.clone(), self.link.to);
         let retries = self.retries.clone();
         let pause = move || match &retries {
-            _ if progress.lacks_space(to) => TRY_FULL_AGAIN,
+            _ if progress.lacks_space(to) => FULL_DISK_RETRY_INTERVAL,
             // Writes that need this follower must not wait behind idle groups.
             Some(retries) if progress.members().commits_without(to) => {
-                retries.backoff(to, TRY_AGAIN, Instant::now())
+                retries.backoff(to, RETRY_INTERVAL, Instant::now())
             }
-            _ => TRY_AGAIN,
+            _ => RETRY_INTERVAL,
         };
         Some(Backoff::new(std::iter::repeat_with(pause)))
     }

@@ -29,7 +29,7 @@ pub struct Members {
     /// The last entry that is applied here.
     pub applied: u64,
     /// One more than the index of the latest membership entry, committed or not; 0 for none.
-    pub named_at: u64,
+    pub membership_version: u64,
     pub matched: BTreeMap<DiskId, u64>,
     /// The state of each member, this one included. Empty unless this replica leads.
     pub sync: BTreeMap<DiskId, SyncState>,
@@ -52,7 +52,7 @@ impl Members {
                 true => voter_sets.clone(),
                 false => Vec::new(),
             },
-            named_at: stored.log_id().as_ref().map_or(0, |id| id.index() + 1),
+            membership_version: stored.log_id().as_ref().map_or(0, |id| id.index() + 1),
             applied: applied.unwrap_or(0),
             last_index: metrics.last_log_index.unwrap_or(0),
             matched: replication.map(|(id, at)| (*id, index(at))).collect(),
@@ -62,8 +62,12 @@ impl Members {
 
     /// As [`Members::membership_version`], but 0 during a change, when another entry may take its
     /// place.
-    pub fn settled_at(&self) -> u64 {
-        if self.changing { 0 } else { self.named_at }
+    pub fn stable_membership_version(&self) -> u64 {
+        if self.changing {
+            0
+        } else {
+            self.membership_version
+        }
     }
 
     pub fn contains(&self, replica: DiskId) -> bool {

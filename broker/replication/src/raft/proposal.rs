@@ -1,7 +1,7 @@
 //! The outcome of a proposal, on its way from openraft to the proposer.
 
 use super::countdown::Countdown;
-use super::types::{DiskId, Outcome, TypeConfig};
+use super::types::{ApplyResult, DiskId, TypeConfig};
 use crate::metrics;
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::{ClientWriteResult, responder::Responder};
@@ -37,13 +37,13 @@ pub enum ProposeError {
 #[derive(Debug, Default)]
 struct ResultSlot {
     /// See [`ProposalStatus`].
-    verdict: AtomicU8,
+    status: AtomicU8,
     state: Mutex<SlotState>,
 }
 
 #[derive(Debug, Default)]
 struct SlotState {
-    result: Option<Result<Outcome, ProposeError>>,
+    result: Option<Result<ApplyResult, ProposeError>>,
     aborted: bool,
     waiter: Option<Waker>,
     /// The proposer's countdown. Any others are kept separately, so that the usual case allocates
@@ -64,7 +64,7 @@ impl ResultSlot {
         }
     }
 
-    fn resolve(&self, result: Result<Outcome, ProposeError>) {
+    fn resolve(&self, result: Result<ApplyResult, ProposeError>) {
         let mut state = self.state.lock();
         state.result = Some(result);
         Self::wake(state);
@@ -92,7 +92,7 @@ impl ResultSlot {
         }
     }
 
-    fn poll(&self, cx: &Context<'_>, abortable: bool) -> Poll<Result<Outcome, ProposeError>> {
+    fn poll(&self, cx: &Context<'_>, abortable: bool) -> Poll<Result<ApplyResult, ProposeError>> {
         let mut state = self.state.lock();
         if let Some(result) = &state.result {
             return Poll::Ready(result.clone());
@@ -108,27 +108,27 @@ impl ResultSlot {
 /// Tells without waiting whether a proposal was applied or rejected. A rejected proposal is not in
 /// the log, and never will be. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct Refusal(Arc<ResultSlot>);
+pub struct ProposalStatus(Arc<ResultSlot>);
 
-impl Refusal {
-    const REFUSED: u8 = 1;
+impl ProposalStatus {
+    const REJECTED: u8 = 1;
     const APPLIED: u8 = 2;
 
-    pub fn is_certain(&self) -> bool {
-        self.0.verdict.load(Ordering::Acquire) == Self::REFUSED
+    pub fn was_rejected(&self) -> bool {
+        self.0.status.load(Ordering::Acquire) == Self::REJECTED
     }
 
     /// Set just after the state machine has applied the entry, and before it applies the next.
     pub fn was_applied(&self) -> bool {
-        self.0.verdict.load(Ordering::Acquire) == Self::APPLIED
+        self.0.status.load(Ordering::Acquire) == Self::APPLIED
     }
 
-    pub(crate) fn set(&self) {
-        self.0.verdict.store(Self::REFUSED, Ordering::Release);
+    pub(crate) fn set_rejected(&self) {
+        self.0.status.store(Self::REJECTED, Ordering::Release);
     }
 
     fn set_applied(&self) {
-        self.0.verdict.store(Self::APPLIED, Ordering::Release);
+        self.0.status.store(Self::APPLIED, Ordering::Release);
     }
 }
 
@@ -137,16 +137,16 @@ impl Refusal {
 pub(super) struct UnresolvedProposals(Arc<Mutex<VecDeque<Arc<ResultSlot>>>>);
 
 impl UnresolvedProposals {
-    pub fn add(&self) -> (WriteReply, Pending) {
+    pub fn add(&self) -> (WriteReply, PendingProposal) {
         let slot = Arc::new(ResultSlot::default());
         self.0.lock().push_back(slot.clone());
-        let reply = Reply {
-            refusal: Refusal(slot.clone()),
+        let reply = ProposalResponder {
+            status: ProposalStatus(slot.clone()),
             unresolved: self.clone(),
             proposed: Instant::now(),
             result: PhantomData,
         };
-        (reply, Pending(slot))
+        (reply, PendingProposal(slot))
     }
 
     /// A countdown for the newest proposal, if there is any.
@@ -176,16 +176,16 @@ impl UnresolvedProposals {
 
 /// Delivers a proposal's result. Unlike openraft's own responder, it accepts that the proposer may
 /// be gone. If it is dropped unused, the outcome is unknown.
-pub struct Reply<T> {
-    refusal: Refusal,
+pub struct ProposalResponder<T> {
+    status: ProposalStatus,
     unresolved: UnresolvedProposals,
     proposed: Instant,
     result: PhantomData<fn(T)>,
 }
 
-pub(super) type WriteReply = Reply<ClientWriteResult<TypeConfig>>;
+pub(super) type WriteReply = ProposalResponder<ClientWriteResult<TypeConfig>>;
 
-impl<T: Send + 'static> Responder<TypeConfig, T> for Reply<T> {
+impl<T: Send + 'static> Responder<TypeConfig, T> for ProposalResponder<T> {
     fn on_complete(self, result: T) {
         metrics::raft_committed(self.proposed.elapsed());
         // openraft's trait is generic, but proposals always have this result type.
@@ -194,22 +194,22 @@ impl<T: Send + 'static> Responder<TypeConfig, T> for Reply<T> {
             return;
         };
         match written {
-            Ok(_) => self.refusal.set_applied(),
-            Err(ClientWriteError::ForwardToLeader(_)) => self.refusal.set(),
+            Ok(_) => self.status.set_applied(),
+            Err(ClientWriteError::ForwardToLeader(_)) => self.status.set_rejected(),
             Err(_) => {}
         }
-        self.refusal.0.resolve(match written {
+        self.status.0.resolve(match written {
             Ok(response) => Ok(response.data.clone()),
-            Err(error) => Err(refused(error.clone())),
+            Err(error) => Err(to_propose_error(error.clone())),
         });
     }
 }
 
-impl<T> Drop for Reply<T> {
+impl<T> Drop for ProposalResponder<T> {
     fn drop(&mut self) {
-        let slot = &self.refusal.0;
+        let slot = &self.status.0;
         self.unresolved.remove(slot);
-        if !self.refusal.was_applied() && slot.state.lock().result.is_none() {
+        if !self.status.was_applied() && slot.state.lock().result.is_none() {
             slot.resolve(Err(ProposeError::Unknown));
         }
     }
@@ -217,12 +217,12 @@ impl<T> Drop for Reply<T> {
 
 /// A queued proposal: resolves when its entry is applied, or known not to be.
 #[derive(Debug)]
-pub struct Pending(Arc<ResultSlot>);
+pub struct PendingProposal(Arc<ResultSlot>);
 
-impl Pending {
+impl PendingProposal {
     /// A handle that shows a rejection even if this future is no longer polled.
-    pub fn refusal(&self) -> Refusal {
-        Refusal(self.0.clone())
+    pub fn status(&self) -> ProposalStatus {
+        ProposalStatus(self.0.clone())
     }
 
     pub(crate) fn count_in(&self, countdown: &Countdown) {
@@ -230,20 +230,23 @@ impl Pending {
     }
 
     /// As `poll`, but the outcome is [`ProposeError::Unknown`] once the group's waiting writes are aborted.
-    pub(crate) fn poll_abortable(&self, cx: &Context<'_>) -> Poll<Result<Outcome, ProposeError>> {
+    pub(crate) fn poll_abortable(
+        &self,
+        cx: &Context<'_>,
+    ) -> Poll<Result<ApplyResult, ProposeError>> {
         self.0.poll(cx, true)
     }
 }
 
-impl Future for Pending {
-    type Output = Result<Outcome, ProposeError>;
+impl Future for PendingProposal {
+    type Output = Result<ApplyResult, ProposeError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.0.poll(cx, false)
     }
 }
 
-pub(super) fn refused(error: ClientWriteError<TypeConfig>) -> ProposeError {
+pub(super) fn to_propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
     match error {
         ClientWriteError::ForwardToLeader(forward)
             if forward.reason == ForwardReason::LeaseExpired =>

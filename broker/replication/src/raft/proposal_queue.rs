@@ -8,7 +8,7 @@
 
 use super::countdown::Countdown;
 use super::handle::RaftHandle;
-use super::proposal::{Pending, ProposeError, UnresolvedProposals, WriteReply};
+use super::proposal::{PendingProposal, ProposeError, UnresolvedProposals, WriteReply};
 use super::runtime::Scheduler;
 use super::types::{CommittedLeaderId, EntryKind, Proposal};
 use crate::metrics;
@@ -84,7 +84,7 @@ impl ProposalQueue {
         self: &Arc<Self>,
         proposal: Proposal,
         term: Option<u64>,
-    ) -> Result<Pending, ProposeError> {
+    ) -> Result<PendingProposal, ProposeError> {
         let may_wait = term.is_some()
             && proposal.kind == EntryKind::Data
             && !proposal.is_stamped

@@ -1,11 +1,11 @@
 //! Replays the local log of a closed group, without a quorum.
 
-use super::codec::decode_image;
-use super::state_machine::{Apply, Committed};
+use super::codec::decode_checkpoint;
+use super::state_machine::{CommittedEntry, StateMachine};
 use super::types::EntryKind;
 use bytes::Bytes;
 use logd_storage::inspect::LogContents;
-use logd_storage::{Captured, EntryId, Kind, Log};
+use logd_storage::{CapturedState, EntryId, Log, LogEntryKind};
 use std::io;
 
 const READ_BYTES: usize = 4 << 20;
@@ -14,20 +14,23 @@ const READ_BYTES: usize = 4 << 20;
 ///
 /// # Errors
 /// If the state machine rejects an entry.
-pub fn replay_contents(contents: LogContents, owner: &mut impl Apply) -> io::Result<()> {
+pub fn replay_contents(
+    contents: LogContents,
+    state_machine: &mut impl StateMachine,
+) -> io::Result<()> {
     let applied = contents
         .captured
-        .map(|state| restore(state, owner))
+        .map(|state| restore(state, state_machine))
         .transpose()?;
     let first = applied.flatten().map_or(0, |id| id.index + 1);
-    for (_, (row, payload)) in contents.entries.range(first..) {
-        owner.apply(Committed {
-            term: row.term,
-            index: row.index,
+    for (_, (index_entry, payload)) in contents.entries.range(first..) {
+        state_machine.apply(CommittedEntry {
+            term: index_entry.term,
+            index: index_entry.index,
             kind: EntryKind::Data,
-            base_offset: row.base_offset,
-            records: row.records,
-            max_timestamp: row.max_timestamp,
+            base_offset: index_entry.base_offset,
+            records: index_entry.records,
+            max_timestamp: index_entry.max_timestamp,
             head: &Bytes::new(),
             body: payload,
         })?;
@@ -36,13 +39,16 @@ pub fn replay_contents(contents: LogContents, owner: &mut impl Apply) -> io::Res
 }
 
 /// Returns the last entry that the state includes.
-fn restore(captured: Captured, owner: &mut impl Apply) -> io::Result<Option<EntryId>> {
-    let image = decode_image(captured.state)?;
-    let applied = image.applied.map(|id| EntryId {
+fn restore(
+    captured: CapturedState,
+    state_machine: &mut impl StateMachine,
+) -> io::Result<Option<EntryId>> {
+    let checkpoint = decode_checkpoint(captured.state)?;
+    let applied = checkpoint.applied.map(|id| EntryId {
         term: id.committed_leader_id().term,
         index: id.index(),
     });
-    owner.restore(image.owner, applied)?;
+    state_machine.restore(checkpoint.state, applied)?;
     Ok(applied)
 }
 
@@ -52,11 +58,11 @@ fn restore(captured: Captured, owner: &mut impl Apply) -> io::Result<Option<Entr
 ///
 /// # Errors
 /// If the log cannot be read, or the state machine rejects an entry.
-pub fn replay_local(log: &Log, owner: &mut impl Apply) -> io::Result<()> {
+pub fn replay_local(log: &Log, state_machine: &mut impl StateMachine) -> io::Result<()> {
     let bounds = log.bounds();
     let mut next = bounds.first_index;
     if let Some(captured) = log.recovered_state() {
-        next = restore(captured, owner)?.map_or(next, |id| id.index + 1);
+        next = restore(captured, state_machine)?.map_or(next, |id| id.index + 1);
     }
     let end = bounds.last.map_or(0, |id| id.index + 1);
     while next < end {
@@ -67,8 +73,11 @@ pub fn replay_local(log: &Log, owner: &mut impl Apply) -> io::Result<()> {
             .last()
             .ok_or_else(|| io::Error::other(format!("entry {next} is missing")))?;
         next = last.id.index + 1;
-        for entry in entries.iter().filter(|entry| entry.kind == Kind::Data) {
-            owner.apply(Committed {
+        for entry in entries
+            .iter()
+            .filter(|entry| entry.kind == LogEntryKind::Data)
+        {
+            state_machine.apply(CommittedEntry {
                 term: entry.id.term,
                 index: entry.id.index,
                 kind: EntryKind::Data,

@@ -40,31 +40,31 @@ struct Candidate {
 
 /// Under one lock, because a Metadata request reads all of it for every partition.
 #[derive(Debug, Clone, Copy, Default)]
-struct ElectionState {
+struct VoteState {
     /// The term, and who was elected in it.
     vote: (u64, Option<DiskId>),
     candidate: Option<Candidate>,
     /// The target of the leader's transfer. The transfer ends the lease for the rest of the term, also when the target is no
     /// longer expected to lead.
-    heir: Option<Candidate>,
+    transferee: Option<Candidate>,
     /// The term and the count of lease expirations at which a majority last confirmed this leader.
     confirmed: Option<(u64, u64)>,
 }
 
-impl ElectionState {
-    fn heir_in(&self, term: u64) -> Option<DiskId> {
-        let heir = self.heir.filter(|heir| heir.term == term);
-        heir.map(|heir| heir.replica)
+impl VoteState {
+    fn transferee_in(&self, term: u64) -> Option<DiskId> {
+        let transferee = self.transferee.filter(|transferee| transferee.term == term);
+        transferee.map(|transferee| transferee.replica)
     }
 }
 
 /// The state from which the [`Role`] is derived. The log store and the state machine update it.
-pub(crate) struct RoleCell {
+pub(crate) struct RoleTracker {
     me: DiskId,
-    election: Mutex<ElectionState>,
-    began: AtomicU64,
+    election: Mutex<VoteState>,
+    applied_term: AtomicU64,
     /// Leaders of this term and of earlier ones are known not to lead any more.
-    abandoned: AtomicU64,
+    ended_term: AtomicU64,
     floor: AtomicU64,
     /// The term of the group's last forced recovery or failover. Earlier logs and leaders do not count.
     min_term: AtomicU64,
@@ -74,15 +74,15 @@ pub(crate) struct RoleCell {
     on_role: OnRole,
 }
 
-impl RoleCell {
-    pub fn new(me: DiskId, floor: u64, begins: u64, on_role: OnRole) -> Self {
+impl RoleTracker {
+    pub fn new(me: DiskId, floor: u64, recovery_term: u64, on_role: OnRole) -> Self {
         Self {
             me,
             election: Mutex::default(),
-            began: AtomicU64::new(0),
-            abandoned: AtomicU64::new(0),
+            applied_term: AtomicU64::new(0),
+            ended_term: AtomicU64::new(0),
             floor: AtomicU64::new(floor),
-            min_term: AtomicU64::new(begins),
+            min_term: AtomicU64::new(recovery_term),
             fenced: AtomicBool::new(false),
             fences: AtomicU64::new(0),
             changed: logd_base::watch::channel(()).0,
@@ -91,19 +91,19 @@ impl RoleCell {
     }
 
     /// Records that another replica no longer leads, although it was elected.
-    pub fn abandoned_by(&self, leader: DiskId) {
+    pub fn on_leader_gone(&self, leader: DiskId) {
         let (term, led_by) = self.election.lock().vote;
         if led_by == Some(leader) && leader != self.me {
-            self.abandoned.fetch_max(term, Ordering::AcqRel);
-            self.tell();
+            self.ended_term.fetch_max(term, Ordering::AcqRel);
+            self.notify();
         }
     }
 
     /// This replica stops acting as the leader of `term`. Unlike a new vote, that needs no disk.
     pub fn resign(&self, term: u64) {
         if self.leads_in(term) {
-            self.abandoned.fetch_max(term, Ordering::AcqRel);
-            self.tell();
+            self.ended_term.fetch_max(term, Ordering::AcqRel);
+            self.notify();
         }
     }
 
@@ -115,29 +115,29 @@ impl RoleCell {
     }
 
     pub fn has_resigned(&self) -> bool {
-        self.leads_in(self.abandoned.load(Ordering::Acquire))
+        self.leads_in(self.ended_term.load(Ordering::Acquire))
     }
 
     /// A replica reports that it leads in `term`, so an earlier report that it had stopped was
     /// outdated.
-    pub fn leads_after_all(&self, leader: DiskId, term: u64) {
+    pub fn on_leader_claim(&self, leader: DiskId, term: u64) {
         let is_elected = self.election.lock().vote == (term, Some(leader));
-        let was_abandoned = self.abandoned.load(Ordering::Acquire) >= term;
-        if is_elected && was_abandoned {
-            self.abandoned.store(term - 1, Ordering::Release);
-            self.tell();
+        let had_ended = self.ended_term.load(Ordering::Acquire) >= term;
+        if is_elected && had_ended {
+            self.ended_term.store(term - 1, Ordering::Release);
+            self.notify();
         }
     }
 
     /// Records that the leader of `term` is transferring its leadership to `to`.
-    pub fn hands_over(&self, term: u64, leader: DiskId, to: DiskId) {
+    pub fn on_transfer(&self, term: u64, leader: DiskId, to: DiskId) {
         if self.election.lock().vote == (term, Some(leader)) {
-            self.election.lock().heir = Some(Candidate {
+            self.election.lock().transferee = Some(Candidate {
                 term,
                 replica: to,
                 since: tokio::time::Instant::now(),
             });
-            self.tell();
+            self.notify();
         }
     }
 
@@ -147,9 +147,9 @@ impl RoleCell {
     }
 
     /// The target of the current term's leadership transfer, if there is one.
-    pub fn heir(&self) -> Option<DiskId> {
+    pub fn transferee(&self) -> Option<DiskId> {
         let election = self.election.lock();
-        election.heir_in(election.vote.0)
+        election.transferee_in(election.vote.0)
     }
 
     /// A majority has confirmed this leader in a term, at a count of lease expirations.
@@ -161,7 +161,9 @@ impl RoleCell {
     pub fn is_confirmed(&self, term: u64, expirations: u64) -> bool {
         let election = self.election.lock();
         election.confirmed == Some((term, expirations))
-            && election.heir_in(term).is_none_or(|next| next == self.me)
+            && election
+                .transferee_in(term)
+                .is_none_or(|next| next == self.me)
     }
 
     pub fn raise_floor(&self, index: u64) {
@@ -208,12 +210,12 @@ impl RoleCell {
         self.role().leader
     }
 
-    fn tell(&self) {
+    fn notify(&self) {
         (self.on_role)(self.role());
         self.changed.send_replace(());
     }
 
-    pub fn saw_vote(&self, vote: &RaftVote) {
+    pub fn on_vote(&self, vote: &RaftVote) {
         let mut election = self.election.lock();
         election.vote = (
             vote.leader_id.term,
@@ -225,15 +227,15 @@ impl RoleCell {
             since: tokio::time::Instant::now(),
         });
         drop(election);
-        self.tell();
+        self.notify();
     }
 
     pub fn term_began(&self, term: u64) {
-        self.began.fetch_max(term, Ordering::Release);
+        self.applied_term.fetch_max(term, Ordering::Release);
         if self.role().serving {
             metrics::raft_elected();
         }
-        self.tell();
+        self.notify();
     }
 
     pub fn changes(&self) -> logd_base::watch::Receiver<()> {
@@ -242,8 +244,8 @@ impl RoleCell {
 
     /// The term in which this replica serves. Unlike [`Self::role`], it takes one lock and reads no clock.
     pub fn serving_term(&self) -> Option<u64> {
-        let term = self.began.load(Ordering::Acquire);
-        (self.leads_in(term) && term > self.abandoned.load(Ordering::Acquire)).then_some(term)
+        let term = self.applied_term.load(Ordering::Acquire);
+        (self.leads_in(term) && term > self.ended_term.load(Ordering::Acquire)).then_some(term)
     }
 
     pub fn is_serving(&self) -> bool {
@@ -257,13 +259,13 @@ impl RoleCell {
     pub fn role_at(&self, now: tokio::time::Instant) -> Role {
         let election = *self.election.lock();
         let (term, leader) = election.vote;
-        let abandoned = term <= self.abandoned.load(Ordering::Acquire);
-        let leader = leader.filter(|_| !abandoned);
-        let serving = leader == Some(self.me) && self.began.load(Ordering::Acquire) == term;
+        let has_ended = term <= self.ended_term.load(Ordering::Acquire);
+        let leader = leader.filter(|_| !has_ended);
+        let serving = leader == Some(self.me) && self.applied_term.load(Ordering::Acquire) == term;
         let is_recent = |c: &Candidate| c.term == term && now < c.since + EXPECTED_FOR;
-        let voted_for = election.candidate.filter(|_| !abandoned);
+        let voted_for = election.candidate.filter(|_| !has_ended);
         let expected = election
-            .heir
+            .transferee
             .filter(is_recent)
             .or(voted_for.filter(is_recent));
         Role {
@@ -282,23 +284,23 @@ mod tests {
     use openraft::vote::RaftLeaderId;
 
     #[test]
-    fn a_leader_that_was_given_up_too_late_is_known_again_when_it_says_so() {
-        let role = RoleCell::new(1, 0, 0, Arc::new(|_| {}));
-        role.saw_vote(&RaftVote {
+    fn a_leaders_claim_overrides_a_late_report_of_its_restart() {
+        let role = RoleTracker::new(1, 0, 0, Arc::new(|_| {}));
+        role.on_vote(&RaftVote {
             leader_id: LeaderId::new(5, 2),
             committed: true,
         });
         // Its restart is noticed late, after it was elected again.
-        role.abandoned_by(2);
+        role.on_leader_gone(2);
         assert_eq!(role.role().leader, None);
-        role.leads_after_all(2, 4);
-        role.leads_after_all(3, 5);
+        role.on_leader_claim(2, 4);
+        role.on_leader_claim(3, 5);
         assert_eq!(
             role.role().leader,
             None,
             "that was another term, or another disk"
         );
-        role.leads_after_all(2, 5);
+        role.on_leader_claim(2, 5);
         assert_eq!(role.role().leader, Some(2));
     }
 
@@ -308,22 +310,26 @@ mod tests {
             leader_id: LeaderId::new(term, replica),
             committed,
         };
-        let role = RoleCell::new(1, 0, 0, Arc::new(|_| {}));
+        let role = RoleTracker::new(1, 0, 0, Arc::new(|_| {}));
         let foreseen = || (role.role().leader, role.role().expected);
-        role.saw_vote(&vote(5, 2, true));
+        role.on_vote(&vote(5, 2, true));
         assert_eq!(foreseen(), (Some(2), Some(2)));
-        role.hands_over(5, 2, 3);
+        role.on_transfer(5, 2, 3);
         assert_eq!(foreseen(), (Some(2), Some(3)), "it hands over");
         tokio::time::advance(EXPECTED_FOR).await;
         assert_eq!(foreseen(), (Some(2), None), "the announcement expires");
-        assert_eq!(role.heir(), Some(3), "the transfer cannot be cancelled");
-        role.saw_vote(&vote(6, 3, false));
+        assert_eq!(
+            role.transferee(),
+            Some(3),
+            "the transfer cannot be cancelled"
+        );
+        role.on_vote(&vote(6, 3, false));
         assert_eq!(foreseen(), (None, Some(3)), "it may be elected");
         tokio::time::advance(EXPECTED_FOR).await;
         assert_eq!(foreseen(), (None, None), "it was not");
-        role.saw_vote(&vote(6, 3, true));
+        role.on_vote(&vote(6, 3, true));
         assert_eq!(foreseen(), (Some(3), Some(3)));
-        role.abandoned_by(3);
+        role.on_leader_gone(3);
         assert_eq!(foreseen(), (None, None), "a dead leader is not named");
     }
 }

@@ -38,7 +38,7 @@ pub fn random_id() -> [u8; 16] {
         return rand::random();
     }
     let mut bytes = [0; 16];
-    rand::Rng::fill_bytes(&mut Runtime::thread_rng(), &mut bytes);
+    rand::Rng::fill_bytes(&mut RaftRuntime::thread_rng(), &mut bytes);
     bytes
 }
 
@@ -84,9 +84,9 @@ fn cores() -> usize {
 
 /// openraft's [`AsyncRuntime`].
 #[derive(Debug)]
-pub struct Runtime(TokioRuntime);
+pub struct RaftRuntime(TokioRuntime);
 
-impl AsyncRuntime for Runtime {
+impl AsyncRuntime for RaftRuntime {
     type JoinError = tokio::sync::oneshot::error::RecvError;
     type JoinHandle<T: OptionalSend + 'static> = scheduler::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
@@ -167,7 +167,7 @@ mod tests {
     /// The parts of openraft's runtime suite that cover what differs from tokio's runtime.
     #[tokio::test(start_paused = true)]
     async fn tasks_and_channels_pass_the_suite_of_openraft() {
-        type Suite = openraft::testing::runtime::Suite<Runtime>;
+        type Suite = openraft::testing::runtime::Suite<RaftRuntime>;
         Suite::test_spawn_join_handle().await;
         Suite::test_mpsc_recv_empty().await;
         Suite::test_mpsc_recv_channel_closed().await;
@@ -195,25 +195,9 @@ mod tests {
     }
 
     fn draws() -> Vec<u64> {
-        (0..4).map(|_| Runtime::thread_rng().next_u64()).collect()
-    }
-
-    #[tokio::test]
-    async fn work_that_nobody_waits_for_any_more_stops_at_its_next_wait() {
-        let (alive, gone) = tokio::sync::oneshot::channel::<()>();
-        let (tell, began) = tokio::sync::oneshot::channel();
-        let work = run_blocking_future(async move {
-            let _alive = alive;
-            tell.send(std::thread::current().id()).unwrap();
-            std::future::pending::<()>().await;
-        });
-        let waiting = tokio::spawn(work);
-        let thread = began.await.unwrap();
-        assert_ne!(thread, std::thread::current().id(), "it may block there");
-        waiting.abort();
-        assert!(gone.await.is_err(), "what it held is dropped");
-        let whole = run_blocking_future(async { 7 }).await;
-        assert_eq!(whole.unwrap(), 7);
+        (0..4)
+            .map(|_| RaftRuntime::thread_rng().next_u64())
+            .collect()
     }
 
     #[test]

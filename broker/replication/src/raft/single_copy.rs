@@ -5,9 +5,9 @@
 //! ([`RaftGroup::continue_alone`]). The group stays open, and the removed voter returns as any
 //! learner does. `logd_cluster::failover` decides when this is safe.
 
-use super::group::Group;
+use super::group::RaftGroup;
 use super::proposal::ProposeError;
-use super::state_machine::{Apply, Machine, entry_id};
+use super::state_machine::{StateMachine, StateMachineAdapter, entry_id};
 use super::types::{
     CONTROLLER, DiskId, LeaderId, Membership, Payload, RaftEntry, RaftVote, TypeConfig, log_id,
 };
@@ -20,7 +20,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::vote::RaftLeaderId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The state of a fenced replica. It cannot change until [`Group::unfence`].
+/// The state of a fenced replica. It cannot change until [`RaftGroup::unfence`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Fence {
     /// The term of the durable vote for the controller.
@@ -49,8 +49,8 @@ fn controller_vote(term: u64, committed: bool) -> RaftVote {
     }
 }
 
-impl<A: Apply> Group<A> {
-    /// Stops acknowledging entries and voting, until [`Group::unfence`]. This is Paxos's promise.
+impl<A: StateMachine> RaftGroup<A> {
+    /// Stops acknowledging entries and voting, until [`RaftGroup::unfence`]. This is Paxos's promise.
     ///
     /// The flag refuses new messages. The vote, in a new term, refuses the appends that had already passed the flag,
     /// ends this replica's own leadership, and survives a restart.
@@ -128,18 +128,21 @@ impl<A: Apply> Group<A> {
     /// Whether the entry with this term and index is durable here, or lies below the snapshot.
     pub fn holds(&self, (term, index): (u64, u64)) -> bool {
         let log = self.machine.log();
-        let is_durable = self.machine.synced().is_some_and(|id| id.index >= index);
+        let is_durable = self
+            .machine
+            .last_durable()
+            .is_some_and(|id| id.index >= index);
         let is_purged = || log.bounds().purged.is_some_and(|id| id.index >= index);
         // A damaged log may have lost entries that it still lists.
         let found = || match log.fenced() {
             None => log.term_at(index),
-            Some(_) => log.entry_row(index).map(|row| row.term),
+            Some(_) => log.index_entry(index).map(|index_entry| index_entry.term),
         };
         is_durable && (found() == Some(term) || is_purged())
     }
 }
 
-async fn next_term(raft: &Raft<TypeConfig, Machine>) -> Result<u64, ProposeError> {
+async fn next_term(raft: &Raft<TypeConfig, StateMachineAdapter>) -> Result<u64, ProposeError> {
     let term = raft.with_raft_state(|state| state.vote_ref().leader_id.term + 1);
     term.await.map_err(stopped)
 }

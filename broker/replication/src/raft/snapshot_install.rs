@@ -1,6 +1,6 @@
 //! Installs a leader's snapshot on a follower, after making the follower's log consistent with it.
 
-use super::state_machine::Machine;
+use super::state_machine::StateMachineAdapter;
 use super::types::{LogId, RaftVote, TypeConfig, log_id};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
@@ -11,7 +11,7 @@ use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 use std::error::Error;
 
 pub(super) async fn install_snapshot(
-    raft: &Raft<TypeConfig, Machine>,
+    raft: &Raft<TypeConfig, StateMachineAdapter>,
     log: &Log,
     vote: RaftVote,
     snapshot: SnapshotOf<TypeConfig, Bytes>,

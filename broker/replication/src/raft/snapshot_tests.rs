@@ -2,13 +2,13 @@
 //! where it ends.
 
 use super::codec::encode_membership;
-use super::exchange::Exchange;
-use super::files::Travelling;
-use super::group::Group;
+use super::group::RaftGroup;
 use super::log_store::LogStore;
-use super::role::RoleCell;
-use super::state_machine::{Apply, Committed, Machine, OwnerHandle};
-use super::test_entries::{Deaf, follower, to_follower};
+use super::role::RoleTracker;
+use super::router::GroupRouter;
+use super::snapshot_files::SnapshotEnvelope;
+use super::state_machine::{CommittedEntry, StateMachine, StateMachineAdapter, StateMachineHandle};
+use super::test_entries::{NoopStateMachine, follower, to_follower};
 use super::types::{
     Membership, Payload, Proposal, RaftEntry, StoredMembership, TypeConfig, log_id, unstamped,
 };
@@ -28,13 +28,13 @@ use std::io;
 use std::sync::Arc;
 
 /// A state machine whose snapshots end with the entry `point`.
-struct Named {
+struct FixedPoint {
     point: Option<u64>,
     restored: Bytes,
 }
 
-impl Apply for Named {
-    fn apply(&mut self, _entry: Committed<'_>) -> io::Result<Bytes> {
+impl StateMachine for FixedPoint {
+    fn apply(&mut self, _entry: CommittedEntry<'_>) -> io::Result<Bytes> {
         Ok(Bytes::new())
     }
 
@@ -58,22 +58,26 @@ impl Apply for Named {
     }
 }
 
-fn open(dir: &std::path::Path, point: Option<u64>) -> (Disk, Log, Machine) {
+fn open(dir: &std::path::Path, point: Option<u64>) -> (Disk, Log, StateMachineAdapter) {
     let disk = Disk::open(Arc::new(RealFs), dir, disk_options(), &|_| {}).unwrap();
     let (log, machine, _) = open_on(&disk, point);
     (disk, log, machine)
 }
 
-fn open_on(disk: &Disk, point: Option<u64>) -> (Log, Machine, OwnerHandle<Named>) {
+fn open_on(
+    disk: &Disk,
+    point: Option<u64>,
+) -> (Log, StateMachineAdapter, StateMachineHandle<FixedPoint>) {
     let key = LogKey {
         topic: [7; 16],
         partition: 0,
     };
     let log = disk.open_log(key, LogOptions::default()).unwrap();
-    let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
+    let role = Arc::new(RoleTracker::new(0, 0, 0, Arc::new(|_| {})));
     let restored = Bytes::new();
-    let (machine, owner) = Machine::open(Named { point, restored }, log.clone(), role).unwrap();
-    (log, machine, owner)
+    let (machine, handle) =
+        StateMachineAdapter::open(FixedPoint { point, restored }, log.clone(), role).unwrap();
+    (log, machine, handle)
 }
 
 fn members(of: &[u64]) -> Membership {
@@ -82,8 +86,8 @@ fn members(of: &[u64]) -> Membership {
 }
 
 /// Ten entries: the members are 1 from entry 0 on, 1 and 2 from entry 6 on; the rest is data.
-async fn fill(log: &Log, machine: &mut Machine) {
-    let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
+async fn fill(log: &Log, machine: &mut StateMachineAdapter) {
+    let role = Arc::new(RoleTracker::new(0, 0, 0, Arc::new(|_| {})));
     let mut store = LogStore::new(log.clone(), Arc::new(unstamped), role).unwrap();
     let payload = |index| match index {
         0 => Payload::Membership(members(&[1])),
@@ -97,11 +101,11 @@ async fn fill(log: &Log, machine: &mut Machine) {
     machine.apply(committed).await.unwrap();
 }
 
-async fn snapshot(machine: &mut Machine) -> (u64, StoredMembership, Travelling) {
+async fn snapshot(machine: &mut StateMachineAdapter) -> (u64, StoredMembership, SnapshotEnvelope) {
     let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
-    let travelling = Travelling::decode(&snapshot.snapshot).unwrap();
+    let envelope = SnapshotEnvelope::decode(&snapshot.snapshot).unwrap();
     let last = snapshot.meta.last_log_id.unwrap().index();
-    (last, snapshot.meta.last_membership, travelling)
+    (last, snapshot.meta.last_membership, envelope)
 }
 
 #[tokio::test]
@@ -111,11 +115,11 @@ async fn members_that_came_later_do_not_move_the_point_of_a_snapshot() {
     fill(&log, &mut machine).await;
     let mut builder = machine.get_snapshot_builder().await;
     builder.build_snapshot().await.unwrap();
-    let (last, membership, travelling) = snapshot(&mut machine).await;
+    let (last, membership, envelope) = snapshot(&mut machine).await;
     assert_eq!(last, 3, "a replica that gets it lacks nothing behind it");
     assert_eq!(*membership.membership(), members(&[1]));
     assert_eq!(
-        (travelling.next_offset, &travelling.state[..]),
+        (envelope.next_offset, &envelope.state[..]),
         (3, &b"as of 3"[..])
     );
 
@@ -141,7 +145,7 @@ async fn what_is_purged_is_nothing_to_send_and_no_failure_of_the_disk() {
     super::log_store::durable(|done| log.purge_to(upto, done).map_err(io::Error::other))
         .await
         .unwrap();
-    let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
+    let role = Arc::new(RoleTracker::new(0, 0, 0, Arc::new(|_| {})));
     let mut store = LogStore::new(log, Arc::new(unstamped), role).unwrap();
     assert!(
         store
@@ -180,10 +184,15 @@ fn a_snapshot_reads_no_cold_index_on_the_runtime() {
         let _only_blocking_thread = tokio::task::spawn_blocking(move || released.recv());
         let mut build = Box::pin(machine.build_snapshot());
         assert!(build.as_mut().now_or_never().is_none());
-        assert!(!log.are_rows_cached(4), "the runtime has read the index");
+        assert!(!log.is_index_cached(4), "the runtime has read the index");
         drop(release);
         let built = build.await.unwrap();
-        assert_eq!(Travelling::decode(&built.snapshot).unwrap().next_offset, 3);
+        assert_eq!(
+            SnapshotEnvelope::decode(&built.snapshot)
+                .unwrap()
+                .next_offset,
+            3
+        );
         assert_eq!(*built.meta.last_membership.membership(), members(&[1]));
     });
 }
@@ -198,8 +207,8 @@ async fn a_later_point_has_the_members_of_its_time() {
     let (last, membership, _) = snapshot(&mut machine).await;
     assert_eq!(last, 7);
     assert_eq!(*membership.membership(), members(&[1, 2]));
-    let named_at = membership.log_id().as_ref().map(|id| id.index());
-    assert_eq!(named_at, Some(6));
+    let membership_index = membership.log_id().as_ref().map(|id| id.index());
+    assert_eq!(membership_index, Some(6));
 }
 
 #[tokio::test]
@@ -207,11 +216,11 @@ async fn a_snapshot_beyond_the_saved_state_saves_it_again() {
     let dir = tempfile::tempdir().unwrap();
     let (_disk, log, mut machine) = open(dir.path(), Some(10));
     fill(&log, &mut machine).await;
-    machine.keep_state().unwrap();
+    machine.save_state().unwrap();
     let saved = || log.recovered_state().unwrap().applied.index;
     assert_eq!(saved(), 9);
 
-    let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
+    let role = Arc::new(RoleTracker::new(0, 0, 0, Arc::new(|_| {})));
     let mut store = LogStore::new(log.clone(), Arc::new(unstamped), role).unwrap();
     let entry = || RaftEntry::new(log_id(1, 10), Payload::Blank);
     store.blocking_append([entry()]).await.unwrap();
@@ -226,24 +235,24 @@ async fn the_members_as_of_a_snapshot_are_saved_before_their_entry_is_purged() {
     let dir = tempfile::tempdir().unwrap();
     let (_disk, log, mut machine) = open(dir.path(), Some(3));
     fill(&log, &mut machine).await;
-    machine.keep_state().unwrap();
+    machine.save_state().unwrap();
     machine.build_snapshot().await.unwrap();
-    let saved = super::codec::decode_image(log.recovered_state().unwrap().state).unwrap();
-    assert_eq!(*saved.below.membership(), members(&[1]));
+    let saved = super::codec::decode_checkpoint(log.recovered_state().unwrap().state).unwrap();
+    assert_eq!(*saved.snapshot_membership.membership(), members(&[1]));
 }
 
 /// Otherwise a follower would show a compacted log only up to an older high watermark: less than it
 /// had.
 #[tokio::test]
-async fn whoever_reads_an_installed_log_finds_its_state_before_the_disk_has_either() {
+async fn an_installed_log_and_its_state_are_visible_together_before_they_are_durable() {
     let options = DiskOptions {
         pump: Pump::Manual,
         ..disk_options()
     };
     let root = std::path::Path::new("/data");
     let disk = Disk::open(Arc::new(SimFs::new(1)), root, options, &|_| {}).unwrap();
-    let (log, mut machine, owner) = open_on(&disk, None);
-    let travelling = Travelling {
+    let (log, mut machine, handle) = open_on(&disk, None);
+    let envelope = SnapshotEnvelope {
         with_files: false,
         next_offset: 40,
         state: Bytes::from_static(b"as of 9"),
@@ -254,17 +263,21 @@ async fn whoever_reads_an_installed_log_finds_its_state_before_the_disk_has_eith
         last_membership: named,
     };
     let reader = machine.clone();
-    let mut install = std::pin::pin!(machine.install_snapshot(&meta, travelling.encode()));
+    let mut install = std::pin::pin!(machine.install_snapshot(&meta, envelope.encode()));
     let early = install.as_mut().now_or_never();
     assert!(early.is_none(), "the disk has done nothing yet");
     assert_eq!(log.bounds().end_offset, 40);
-    let restored = owner.with(|owner| owner.restored.clone());
-    assert_eq!(restored, travelling.state);
-    assert_eq!(reader.synced(), None, "a replica is not whole by it yet");
+    let restored = handle.with(|handle| handle.restored.clone());
+    assert_eq!(restored, envelope.state);
+    assert_eq!(
+        reader.last_durable(),
+        None,
+        "a replica is not whole by it yet"
+    );
     while disk.pump() {}
     let late = install.as_mut().now_or_never();
     late.expect("it is durable").unwrap();
-    assert_eq!(reader.synced(), Some(EntryId { term: 2, index: 9 }));
+    assert_eq!(reader.last_durable(), Some(EntryId { term: 2, index: 9 }));
 }
 
 /// A follower on a real disk, driven by the messages of disk 9.
@@ -272,8 +285,8 @@ struct Follower {
     _dir: tempfile::TempDir,
     disk: Disk,
     log: Log,
-    exchange: Exchange,
-    group: Group<Deaf>,
+    router: GroupRouter,
+    group: RaftGroup<NoopStateMachine>,
 }
 
 fn leader_vote(term: u64) -> Option<rpc::Vote> {
@@ -297,17 +310,17 @@ impl Follower {
             partition: 0,
         };
         let log = disk.open_log(key, LogOptions::default()).unwrap();
-        let exchange = Exchange::new(
+        let router = GroupRouter::new(
             Arc::new(|_| false),
             Arc::new(|| true),
             Arc::new(Default::default),
         );
-        let group = follower(&exchange, log.clone()).await;
+        let group = follower(&router, log.clone()).await;
         Self {
             _dir: dir,
             disk,
             log,
-            exchange,
+            router,
             group,
         }
     }
@@ -328,14 +341,14 @@ impl Follower {
             committed: None,
             entries: (first..first + count).map(entry).collect(),
         });
-        let response = self.exchange.deliver(to_follower(request)).await;
+        let response = self.router.deliver(to_follower(request)).await;
         let outcome = Some(Outcome::Success(true));
         assert_eq!(response, Kind::Appended(rpc::AppendResponse { outcome }));
     }
 
     /// The leader of `term` sends a snapshot. Returns the vote in the response.
     async fn snapshot(&self, term: u64, last: Option<rpc::LogId>) -> Option<rpc::Vote> {
-        let travelling = Travelling {
+        let envelope = SnapshotEnvelope {
             with_files: false,
             next_offset: last.unwrap().index as i64 + 1,
             state: Bytes::new(),
@@ -345,9 +358,9 @@ impl Follower {
             last,
             membership_at: id(1, 0),
             membership: encode_membership(&members(&[5, 9])).unwrap(),
-            state: travelling.encode(),
+            state: envelope.encode(),
         });
-        match self.exchange.deliver(to_follower(request)).await {
+        match self.router.deliver(to_follower(request)).await {
             Kind::SnapshotTaken(response) => response.vote,
             other => panic!("{other:?}"),
         }

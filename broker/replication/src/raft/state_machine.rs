@@ -7,16 +7,16 @@
 //! A snapshot is not taken at the last applied entry, but at the point that the state machine
 //! chooses, such as the end of what retention has deleted. Its payload is the state at that point.
 
-use super::codec::{Image, decode_image, decode_membership, encode_image};
-use super::files::{Inbox, Travelling};
+use super::codec::{GroupCheckpoint, decode_checkpoint, decode_membership, encode_checkpoint};
 use super::log_store::{MEMBERSHIP, REPLICATION_READS, durable};
-use super::role::RoleCell;
+use super::role::RoleTracker;
+use super::snapshot_files::{SnapshotEnvelope, SnapshotReceiver};
 use super::types::{
-    EntryKind, LogId, Outcome, Payload, Proposal, StoredMembership, TypeConfig, log_id,
+    ApplyResult, EntryKind, LogId, Payload, Proposal, StoredMembership, TypeConfig, log_id,
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
-use logd_storage::{Captured, EntryId, Log, StateSource, WriteError};
+use logd_storage::{CapturedState, EntryId, Log, StateSource, WriteError};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 /// A committed entry, as the state machine receives it.
 #[derive(Debug)]
-pub struct Committed<'a> {
+pub struct CommittedEntry<'a> {
     pub term: u64,
     pub index: u64,
     pub kind: EntryKind,
@@ -39,12 +39,12 @@ pub struct Committed<'a> {
 }
 
 /// A deterministic state machine over a group's committed entries.
-pub trait Apply: Send + 'static {
+pub trait StateMachine: Send + 'static {
     /// Applies one committed entry.
     ///
     /// # Errors
     /// Only if the entry cannot be decoded. The group then stops permanently.
-    fn apply(&mut self, entry: Committed<'_>) -> io::Result<Bytes>;
+    fn apply(&mut self, entry: CommittedEntry<'_>) -> io::Result<Bytes>;
 
     /// Called when the blank entry of a new leader of `term` is applied. `end_offset` is the log's
     /// end at that entry.
@@ -52,7 +52,7 @@ pub trait Apply: Send + 'static {
 
     /// Called before [`StateMachine::term_began`] if this replica leads the new term. Entries that
     /// it lacks will never be committed.
-    fn is_elected(&mut self) {}
+    fn on_elected(&mut self) {}
 
     /// The state after the last applied entry, which [`StateMachine::restore`] receives after a
     /// restart.
@@ -72,11 +72,11 @@ pub trait Apply: Send + 'static {
     fn snapshot_at(&self, point: EntryId) -> Bytes;
 }
 
-struct Inner<A: ?Sized> {
+struct AppliedState<A: ?Sized> {
     applied: Option<LogId>,
     membership: StoredMembership,
     /// The membership as of the last snapshot's point. Its entry may have been purged from the log.
-    below: StoredMembership,
+    snapshot_membership: StoredMembership,
     /// The last snapshot that this process has built or installed. After a restart it is rebuilt on
     /// demand.
     current: Option<(SnapshotMetaOf<TypeConfig>, Bytes)>,
@@ -87,63 +87,67 @@ struct Inner<A: ?Sized> {
     /// The applied index of the last state that [`StateMachineAdapter::save_state`] queued.
     saved_index: Option<u64>,
     /// The log ID of `snapshot_membership` in that state.
-    saved_below: Option<LogId>,
-    owner: A,
+    saved_membership_id: Option<LogId>,
+    state_machine: A,
 }
 
 /// Implements openraft's state machine over a [`StateMachine`]. The latter's type is erased, so
 /// that openraft is compiled once for all kinds of group.
 #[derive(Clone)]
-pub(super) struct Machine {
-    inner: Arc<Mutex<Inner<dyn Apply>>>,
+pub(super) struct StateMachineAdapter {
+    inner: Arc<Mutex<AppliedState<dyn StateMachine>>>,
     log: Log,
-    role: Arc<RoleCell>,
-    inbox: Inbox,
+    role: Arc<RoleTracker>,
+    snapshot_receiver: SnapshotReceiver,
 }
 
 /// Read access to the [`StateMachine`] inside a [`StateMachineAdapter`].
-pub(super) struct OwnerHandle<A>(Arc<Mutex<Inner<A>>>);
+pub(super) struct StateMachineHandle<A>(Arc<Mutex<AppliedState<A>>>);
 
-impl<A> OwnerHandle<A> {
+impl<A> StateMachineHandle<A> {
     pub fn with<T>(&self, f: impl FnOnce(&A) -> T) -> T {
-        f(&self.0.lock().owner)
+        f(&self.0.lock().state_machine)
     }
 }
 
-impl Machine {
+impl StateMachineAdapter {
     /// Restores the checkpoint's state, and registers for the next checkpoints.
-    pub fn open<A: Apply>(
-        mut owner: A,
+    pub fn open<A: StateMachine>(
+        mut state_machine: A,
         log: Log,
-        role: Arc<RoleCell>,
-    ) -> io::Result<(Self, OwnerHandle<A>)> {
+        role: Arc<RoleTracker>,
+    ) -> io::Result<(Self, StateMachineHandle<A>)> {
         let mut applied = None;
         let mut membership = StoredMembership::default();
-        let mut below = StoredMembership::default();
+        let mut snapshot_membership = StoredMembership::default();
         if let Some(captured) = log.recovered_state() {
-            let image = decode_image(captured.state)?;
-            owner.restore(image.owner, image.applied.as_ref().map(entry_id))?;
-            (applied, membership, below) = (image.applied, image.membership, image.below);
+            let checkpoint = decode_checkpoint(captured.state)?;
+            state_machine.restore(checkpoint.state, checkpoint.applied.as_ref().map(entry_id))?;
+            (applied, membership, snapshot_membership) = (
+                checkpoint.applied,
+                checkpoint.membership,
+                checkpoint.snapshot_membership,
+            );
         }
-        let inner = Arc::new(Mutex::new(Inner {
+        let inner = Arc::new(Mutex::new(AppliedState {
             applied,
             membership,
-            saved_below: *below.log_id(),
-            below,
+            saved_membership_id: *snapshot_membership.log_id(),
+            snapshot_membership,
             current: None,
             installing: false,
             saved_index: None,
             purged_at_open: log.bounds().purged,
-            owner,
+            state_machine,
         }));
         let machine = Self {
             inner: inner.clone(),
             log: log.clone(),
             role,
-            inbox: Inbox::new(log.clone()),
+            snapshot_receiver: SnapshotReceiver::new(log.clone()),
         };
-        log.set_state_source(Arc::new(Source(machine.inner.clone())));
-        Ok((machine, OwnerHandle(inner)))
+        log.set_state_source(Arc::new(CheckpointSource(machine.inner.clone())));
+        Ok((machine, StateMachineHandle(inner)))
     }
 
     pub fn log(&self) -> &Log {
@@ -152,15 +156,15 @@ impl Machine {
 
     /// The last durable entry. `None` while a snapshot is being installed, because the log reports
     /// that as durable too early.
-    pub fn synced(&self) -> Option<EntryId> {
+    pub fn last_durable(&self) -> Option<EntryId> {
         // Read the log first, so that a thread that sees the new log also sees that it is being
         // installed.
-        let synced = self.log.bounds().durable;
-        synced.filter(|_| !self.inner.lock().installing)
+        let last_durable = self.log.bounds().durable;
+        last_durable.filter(|_| !self.inner.lock().installing)
     }
 
-    pub fn inbox(&self) -> &Inbox {
-        &self.inbox
+    pub fn snapshot_receiver(&self) -> &SnapshotReceiver {
+        &self.snapshot_receiver
     }
 
     /// The state machine's snapshot point, once that entry is applied.
@@ -168,44 +172,44 @@ impl Machine {
         self.inner.lock().point()
     }
 
-    fn apply_one(&self, id: LogId, payload: &Payload) -> io::Result<Outcome> {
+    fn apply_one(&self, id: LogId, payload: &Payload) -> io::Result<ApplyResult> {
         let mut inner = self.inner.lock();
         let (term, index) = (id.committed_leader_id().term, id.index());
         let outcome = match payload {
             Payload::Blank => {
                 let end = self.log.offset_at(index);
                 if self.role.leads_in(term) {
-                    inner.owner.is_elected();
+                    inner.state_machine.on_elected();
                     self.role
                         .resign_if_removed(term, inner.membership.membership());
                 }
-                inner.owner.term_began(term, end);
+                inner.state_machine.term_began(term, end);
                 self.role.term_began(term);
-                Outcome::default()
+                ApplyResult::default()
             }
             Payload::Membership(m) => {
                 inner.membership = StoredMembership::new(Some(id), m.clone());
-                Outcome::default()
+                ApplyResult::default()
             }
-            Payload::Normal(p) => apply_normal(&mut inner.owner, term, index, p)?,
+            Payload::Normal(p) => apply_normal(&mut inner.state_machine, term, index, p)?,
         };
         inner.applied = Some(id);
         Ok(outcome)
     }
 
     /// Saves the state as of now for the next start, before any later change of the log.
-    pub fn keep_state(&self) -> Result<(), WriteError> {
-        let below = *self.inner.lock().below.log_id();
-        if let Some(captured) = Source(self.inner.clone()).capture() {
+    pub fn save_state(&self) -> Result<(), WriteError> {
+        let snapshot_membership = *self.inner.lock().snapshot_membership.log_id();
+        if let Some(captured) = CheckpointSource(self.inner.clone()).capture() {
             let index = captured.applied.index;
             self.log.save_state(captured, Box::new(|_| {}))?;
             let mut inner = self.inner.lock();
-            (inner.saved_index, inner.saved_below) = (Some(index), below);
+            (inner.saved_index, inner.saved_membership_id) = (Some(index), snapshot_membership);
         }
         Ok(())
     }
 
-    fn take_up(
+    fn restore_snapshot(
         &self,
         meta: &SnapshotMetaOf<TypeConfig>,
         snapshot: Bytes,
@@ -214,15 +218,19 @@ impl Machine {
         let mut inner = self.inner.lock();
         inner.current = Some((meta.clone(), snapshot));
         let applied = meta.last_log_id.as_ref().map(entry_id);
-        inner.owner.restore(state, applied)?;
+        inner.state_machine.restore(state, applied)?;
         inner.applied = meta.last_log_id;
         inner.membership = meta.last_membership.clone();
-        inner.below = meta.last_membership.clone();
+        inner.snapshot_membership = meta.last_membership.clone();
         Ok(())
     }
 
     /// The members as of an applied entry: a snapshot must not contain what came after its point.
-    fn membership_at(&self, inner: &Inner<dyn Apply>, point: EntryId) -> StoredMembership {
+    fn membership_at(
+        &self,
+        inner: &AppliedState<dyn StateMachine>,
+        point: EntryId,
+    ) -> StoredMembership {
         let is_older = |m: &StoredMembership| {
             m.log_id()
                 .as_ref()
@@ -233,14 +241,18 @@ impl Machine {
             return inner.membership.clone();
         }
         let entry = self.log.last_control(MEMBERSHIP, point.index);
-        let named = entry.and_then(|(id, body)| {
+        let stored = entry.and_then(|(id, body)| {
             let membership = decode_membership(&body).ok()?;
             let id = log_id(id.term, id.index);
             Some(StoredMembership::new(Some(id), membership))
         });
-        match named {
-            Some(named) => named,
-            None if inner.below.log_id().is_some() && is_older(&inner.below) => inner.below.clone(),
+        match stored {
+            Some(stored) => stored,
+            None if inner.snapshot_membership.log_id().is_some()
+                && is_older(&inner.snapshot_membership) =>
+            {
+                inner.snapshot_membership.clone()
+            }
             // An older version's checkpoint lacks the snapshot's membership. The newest membership
             // is committed too.
             None => inner.membership.clone(),
@@ -248,7 +260,7 @@ impl Machine {
     }
 
     /// The state machine's snapshot point, or the last applied entry if it has none.
-    fn snapshot_point(&self, inner: &Inner<dyn Apply>) -> Option<EntryId> {
+    fn snapshot_point(&self, inner: &AppliedState<dyn StateMachine>) -> Option<EntryId> {
         let applied = inner.applied.as_ref().map(entry_id);
         let purged = self.log.bounds().purged.filter(|purged| {
             applied.is_some_and(|id| id.index >= purged.index)
@@ -268,10 +280,10 @@ impl Machine {
         let Some(EntryId { index, .. }) = point else {
             return Ok(());
         };
-        if self.log.offset_in_memory(index + 1).is_none() && !self.log.are_rows_cached(index + 1) {
+        if self.log.offset_in_memory(index + 1).is_none() && !self.log.is_index_cached(index + 1) {
             let log = self.log.clone();
             REPLICATION_READS
-                .run(move || log.prefetch_rows(index + 1))
+                .run(move || log.prefetch_index(index + 1))
                 .await?;
         }
         if membership_index > Some(index) {
@@ -289,33 +301,33 @@ impl Machine {
         let point = self.snapshot_point(&inner);
         let snapshot = point.map_or_else(Bytes::new, |point| {
             let state = if point == applied.unwrap_or(point) {
-                inner.owner.capture()
+                inner.state_machine.capture()
             } else {
-                inner.owner.snapshot_at(point)
+                inner.state_machine.snapshot_at(point)
             };
-            let travelling = Travelling {
+            let envelope = SnapshotEnvelope {
                 with_files: false,
                 next_offset: self.log.offset_at(point.index + 1),
                 state,
             };
-            travelling.encode()
+            envelope.encode()
         });
         if let Some(point) = point {
-            inner.below = self.membership_at(&inner, point);
+            inner.snapshot_membership = self.membership_at(&inner, point);
         }
         let meta = SnapshotMetaOf::<TypeConfig> {
             last_log_id: point.map(|p| log_id(p.term, p.index)),
-            last_membership: inner.below.clone(),
+            last_membership: inner.snapshot_membership.clone(),
         };
         inner.current = Some((meta.clone(), snapshot.clone()));
         Snapshot { meta, snapshot }
     }
 }
 
-impl Inner<dyn Apply> {
+impl AppliedState<dyn StateMachine> {
     fn point(&self) -> Option<EntryId> {
         let applied = self.applied.as_ref().map(entry_id);
-        let point = self.owner.snapshot_point();
+        let point = self.state_machine.snapshot_point();
         point.filter(|p| applied.is_some_and(|a| p.index <= a.index))
     }
 }
@@ -327,8 +339,13 @@ pub(super) fn entry_id(id: &LogId) -> EntryId {
     }
 }
 
-fn apply_normal(owner: &mut dyn Apply, term: u64, index: u64, p: &Proposal) -> io::Result<Outcome> {
-    let entry = Committed {
+fn apply_normal(
+    state_machine: &mut dyn StateMachine,
+    term: u64,
+    index: u64,
+    p: &Proposal,
+) -> io::Result<ApplyResult> {
+    let entry = CommittedEntry {
         term,
         index,
         kind: p.kind,
@@ -338,29 +355,29 @@ fn apply_normal(owner: &mut dyn Apply, term: u64, index: u64, p: &Proposal) -> i
         head: &p.head,
         body: &p.body,
     };
-    let answer = owner.apply(entry)?;
-    Ok(Outcome {
+    let response = state_machine.apply(entry)?;
+    Ok(ApplyResult {
         index,
         base_offset: p.base_offset,
-        answer,
+        response,
     })
 }
 
 /// Lets the disk's checkpoint ask for a group's state.
-struct Source(Arc<Mutex<Inner<dyn Apply>>>);
+struct CheckpointSource(Arc<Mutex<AppliedState<dyn StateMachine>>>);
 
-impl StateSource for Source {
-    fn capture(&self) -> Option<Captured> {
+impl StateSource for CheckpointSource {
+    fn capture(&self) -> Option<CapturedState> {
         let inner = self.0.lock();
         let applied = inner.applied?;
-        let image = Image {
+        let checkpoint = GroupCheckpoint {
             applied: Some(applied),
             membership: inner.membership.clone(),
-            below: inner.below.clone(),
-            owner: inner.owner.capture(),
+            snapshot_membership: inner.snapshot_membership.clone(),
+            state: inner.state_machine.capture(),
         };
-        match encode_image(&image) {
-            Ok(state) => Some(Captured {
+        match encode_checkpoint(&checkpoint) {
+            Ok(state) => Some(CapturedState {
                 applied: entry_id(&applied),
                 state,
             }),
@@ -372,7 +389,7 @@ impl StateSource for Source {
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     type SnapshotData = Bytes;
     type SnapshotBuilder = Self;
 
@@ -410,20 +427,26 @@ impl RaftStateMachine<TypeConfig> for Machine {
     ) -> Result<(), io::Error> {
         let upto = meta.last_log_id.as_ref().map(entry_id);
         let upto = upto.ok_or_else(|| io::Error::other("a snapshot of nothing"))?;
-        let Travelling {
+        let SnapshotEnvelope {
             with_files,
             next_offset,
             state,
-        } = Travelling::decode(&snapshot)?;
-        let image = Image {
+        } = SnapshotEnvelope::decode(&snapshot)?;
+        let checkpoint = GroupCheckpoint {
             applied: meta.last_log_id,
             membership: meta.last_membership.clone(),
-            below: meta.last_membership.clone(),
-            owner: state.clone(),
+            snapshot_membership: meta.last_membership.clone(),
+            state: state.clone(),
         };
-        let image = encode_image(&image)?;
-        let files = self.inbox.take(upto);
-        if with_files && files.is_none() && self.inbox.needs(upto).map_err(io::Error::other)? {
+        let checkpoint = encode_checkpoint(&checkpoint)?;
+        let files = self.snapshot_receiver.take(upto);
+        if with_files
+            && files.is_none()
+            && self
+                .snapshot_receiver
+                .needs_files(upto)
+                .map_err(io::Error::other)?
+        {
             return Err(io::Error::other("a snapshot without its files"));
         }
         // Install the log first, so that after a crash the new state is found with the log that
@@ -432,9 +455,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.inner.lock().installing = true;
         let installed = durable(|done| {
             self.log
-                .install_snapshot(upto, next_offset, image, files, done)
+                .install_snapshot(upto, next_offset, checkpoint, files, done)
                 .map_err(io::Error::other)?;
-            self.take_up(meta, snapshot, state)
+            self.restore_snapshot(meta, snapshot, state)
         })
         .await;
         self.inner.lock().installing = installed.is_err();
@@ -455,7 +478,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Machine {
+impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, Bytes>, io::Error> {
@@ -463,15 +486,15 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
         let snapshot = self.snapshot();
         // openraft purges up to the snapshot, whose point may have moved since `Group::compact` saved the state.
         let purged = self.log.bounds().purged.map(|id| id.index);
-        let (covered, saved_below) = {
+        let (covered, saved_membership_id) = {
             let inner = self.inner.lock();
-            (inner.saved_index.max(purged), inner.saved_below)
+            (inner.saved_index.max(purged), inner.saved_membership_id)
         };
         // After the purge and a restart, only the saved state has the members as of the snapshot.
         if snapshot.meta.last_log_id.map(|id| id.index()) > covered
-            || *snapshot.meta.last_membership.log_id() != saved_below
+            || *snapshot.meta.last_membership.log_id() != saved_membership_id
         {
-            self.keep_state().map_err(io::Error::other)?;
+            self.save_state().map_err(io::Error::other)?;
         }
         Ok(snapshot)
     }

@@ -1,9 +1,9 @@
 //! openraft's own storage suite on our log store and state machine, over a real disk in a temporary folder.
 
 use super::log_store::LogStore;
-use super::role::RoleCell;
-use super::state_machine::Machine;
-use super::test_entries::Deaf;
+use super::role::RoleTracker;
+use super::state_machine::StateMachineAdapter;
+use super::test_entries::NoopStateMachine;
 use super::types::{TypeConfig, unstamped};
 use crate::test_support::disk_options;
 use logd_storage::vfs::RealFs;
@@ -14,10 +14,13 @@ use std::sync::Arc;
 
 struct Builder;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, (tempfile::TempDir, Disk)> for Builder {
+impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter, (tempfile::TempDir, Disk)>
+    for Builder
+{
     async fn build(
         &self,
-    ) -> Result<((tempfile::TempDir, Disk), LogStore, Machine), StorageError<TypeConfig>> {
+    ) -> Result<((tempfile::TempDir, Disk), LogStore, StateMachineAdapter), StorageError<TypeConfig>>
+    {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::open(Arc::new(RealFs), dir.path(), disk_options(), &|_| {}).unwrap();
         let log = disk
@@ -29,9 +32,9 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, (tempfile::TempDir, Disk)> for 
                 LogOptions::default(),
             )
             .unwrap();
-        let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
+        let role = Arc::new(RoleTracker::new(0, 0, 0, Arc::new(|_| {})));
         let store = LogStore::new(log.clone(), Arc::new(unstamped), role.clone()).unwrap();
-        let (machine, _) = Machine::open(Deaf, log, role).unwrap();
+        let (machine, _) = StateMachineAdapter::open(NoopStateMachine, log, role).unwrap();
         Ok(((dir, disk), store, machine))
     }
 }

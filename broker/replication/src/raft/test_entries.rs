@@ -1,11 +1,11 @@
 //! A follower and a state machine for the tests of Raft groups.
 
-use super::exchange::Exchange;
-use super::group::{Group, GroupSpec, Links};
-use super::state_machine::{Apply, Committed};
+use super::group::{GroupLinks, GroupSpec, RaftGroup};
+use super::router::GroupRouter;
+use super::state_machine::{CommittedEntry, StateMachine};
 use super::throttle::Throttle;
-use super::transport::Alone;
-use super::types::{DiskId, Timers, unstamped};
+use super::transport::NoTransport;
+use super::types::{DiskId, ElectionTimers, unstamped};
 use bytes::Bytes;
 use logd_proto::rpc::peer::{GroupMessage, group_message};
 use logd_storage::{EntryId, Log};
@@ -15,26 +15,26 @@ use std::sync::Arc;
 const FOLLOWER: DiskId = 5;
 
 /// A replica of partition 0 of the topic `[7; 16]` that waits for a leader.
-pub(super) async fn follower(exchange: &Exchange, log: Log) -> Group<Deaf> {
-    Group::open(follower_spec(exchange), log, Deaf)
+pub(super) async fn follower(router: &GroupRouter, log: Log) -> RaftGroup<NoopStateMachine> {
+    RaftGroup::open(follower_spec(router), log, NoopStateMachine)
         .await
         .expect("the group opens")
 }
 
-pub(super) fn follower_spec(exchange: &Exchange) -> GroupSpec {
+pub(super) fn follower_spec(router: &GroupRouter) -> GroupSpec {
     GroupSpec {
         name: "follower".into(),
         replica: FOLLOWER,
-        founders: None,
+        bootstrap_voters: None,
         stamp: Arc::new(unstamped),
-        timers: Timers::None,
+        timers: ElectionTimers::None,
         floor: 0,
         generation: 0,
-        begins: 0,
+        recovery_term: 0,
         client_data: true,
-        links: Links {
-            transport: Arc::new(Alone),
-            exchange: exchange.clone(),
+        links: GroupLinks {
+            transport: Arc::new(NoTransport),
+            router: router.clone(),
             throttle: Throttle::new(0),
         },
         on_role: Arc::new(|_| {}),
@@ -51,10 +51,10 @@ pub(super) fn to_follower(kind: group_message::Kind) -> GroupMessage {
 }
 
 /// Ignores everything.
-pub(crate) struct Deaf;
+pub(crate) struct NoopStateMachine;
 
-impl Apply for Deaf {
-    fn apply(&mut self, _: Committed<'_>) -> io::Result<Bytes> {
+impl StateMachine for NoopStateMachine {
+    fn apply(&mut self, _: CommittedEntry<'_>) -> io::Result<Bytes> {
         Ok(Bytes::new())
     }
 

@@ -74,7 +74,7 @@ impl Throttle {
 
     /// As [`Throttle::take`], but all callers of this method together get the share of one other caller.
     pub async fn take_in_background(&self, bytes: u64) {
-        let _place = self.0.background.lock().await;
+        let _guard = self.0.background.lock().await;
         self.take(bytes).await;
     }
 
@@ -112,37 +112,37 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_repair_does_not_queue_behind_every_move() {
-        let (throttle, begun) = (Throttle::new(1_000), Instant::now());
+        let (throttle, started) = (Throttle::new(1_000), Instant::now());
         let moves =
             futures_util::future::join_all((0..16).map(|_| throttle.take_in_background(1_000)));
         let repair = async {
             throttle.take(1_000).await;
-            begun.elapsed().as_secs()
+            started.elapsed().as_secs()
         };
         assert_eq!(futures_util::future::join(moves, repair).await.1, 2);
-        assert_eq!(begun.elapsed().as_secs(), 16);
+        assert_eq!(started.elapsed().as_secs(), 16);
     }
 
     #[tokio::test(start_paused = true)]
     async fn pieces_of_all_who_share_a_rate_take_their_time() {
         let throttle = Throttle::new(1_000);
-        let begun = Instant::now();
+        let started = Instant::now();
         let other = throttle.clone();
         throttle.take(500).await;
-        assert_eq!(begun.elapsed(), Duration::ZERO, "nobody was before");
+        assert_eq!(started.elapsed(), Duration::ZERO, "nobody was before");
         other.take(500).await;
         throttle.take(1).await;
-        assert_eq!(begun.elapsed().as_millis(), 1_000);
+        assert_eq!(started.elapsed().as_millis(), 1_000);
     }
 
     #[tokio::test(start_paused = true)]
     async fn time_that_nobody_used_is_not_saved_up() {
         let throttle = Throttle::new(1_000);
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let begun = Instant::now();
+        let started = Instant::now();
         throttle.take(2_000).await;
         throttle.take(1).await;
-        assert_eq!(begun.elapsed().as_secs(), 2);
+        assert_eq!(started.elapsed().as_secs(), 2);
     }
 
     #[tokio::test(start_paused = true)]
@@ -150,19 +150,19 @@ mod tests {
         let throttle = Throttle::new(0);
         let other = throttle.clone();
         throttle.set(1_000);
-        let begun = Instant::now();
+        let started = Instant::now();
         other.take(500).await;
         other.take(500).await;
-        assert_eq!(begun.elapsed().as_millis(), 500);
+        assert_eq!(started.elapsed().as_millis(), 500);
         throttle.set(0);
         other.take(1 << 40).await;
-        assert_eq!(begun.elapsed().as_millis(), 500);
+        assert_eq!(started.elapsed().as_millis(), 500);
     }
 
     #[tokio::test(start_paused = true)]
     async fn without_a_rate_nobody_waits() {
-        let begun = Instant::now();
+        let started = Instant::now();
         Throttle::new(0).take(u64::MAX).await;
-        assert_eq!(begun.elapsed(), Duration::ZERO);
+        assert_eq!(started.elapsed(), Duration::ZERO);
     }
 }

@@ -1,7 +1,7 @@
 //! What Raft groups need from the connections between brokers.
 
+use super::entry_chunks;
 use super::lane::Lane;
-use super::parcels;
 use super::types::{CallError, DiskId};
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::group_message::Kind;
@@ -30,9 +30,9 @@ pub trait Transport: Send + Sync + 'static {
         self.call(message, timeout)
     }
 
-    /// The longest payload that goes with its append. Longer ones go ahead of it, in pieces.
-    fn together_bytes_max(&self) -> usize {
-        parcels::TOGETHER_BYTES_MAX
+    /// The longest payload that goes with its append. Longer ones go ahead of it, in chunks.
+    fn inline_bytes_max(&self) -> usize {
+        entry_chunks::INLINE_BYTES_MAX
     }
 
     /// The number of the current connection to a disk's broker; `None` while there is none.
@@ -53,9 +53,9 @@ pub trait Transport: Send + Sync + 'static {
 
 /// A transport that reaches no peer, for a single broker and for tests.
 #[derive(Debug, Clone, Copy)]
-pub struct Alone;
+pub struct NoTransport;
 
-impl Transport for Alone {
+impl Transport for NoTransport {
     fn call(
         &self,
         message: GroupMessage,

@@ -18,15 +18,15 @@ pub(super) const CONTROLLER: DiskId = 0;
 pub enum CallError {
     #[error("replica {to} cannot be reached: {why}")]
     Unreachable { to: DiskId, why: String },
-    #[error("replica {to} did not answer within {patience:?}")]
-    TimedOut { to: DiskId, patience: Duration },
+    #[error("replica {to} did not answer within {timeout:?}")]
+    TimedOut { to: DiskId, timeout: Duration },
     #[error("replica {to} refuses: {why}")]
     Refused { to: DiskId, why: String },
 }
 
 /// Whether a group has timers of its own to detect that its leader has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Timers {
+pub enum ElectionTimers {
     /// The group runs Raft's own heartbeats and election timers.
     Own,
     /// The broker's failure detector watches the leader, so an idle group costs nothing.
@@ -121,11 +121,11 @@ impl fmt::Display for Proposal {
 
 /// The result of an applied entry, for its proposer.
 #[derive(Debug, Clone, Default)]
-pub struct Outcome {
+pub struct ApplyResult {
     pub index: u64,
     pub base_offset: i64,
     /// The state machine's response, which is mostly empty.
-    pub answer: Bytes,
+    pub response: Bytes,
 }
 
 /// Splits a payload into a head that is patched with the base offset and the term, and the
@@ -154,7 +154,7 @@ pub struct TypeConfig;
 
 impl openraft::RaftTypeConfig for TypeConfig {
     type D = Proposal;
-    type R = Outcome;
+    type R = ApplyResult;
     type NodeId = DiskId;
     type Node = BasicNode;
     type Term = u64;
@@ -164,9 +164,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type MembershipEdit = openraft::ChangeMembers<DiskId, BasicNode>;
     type Payload = Payload;
     type Entry = RaftEntry;
-    type AsyncRuntime = super::runtime::Runtime;
+    type AsyncRuntime = super::runtime::RaftRuntime;
     type Responder<T>
-        = super::proposal::Reply<T>
+        = super::proposal::ProposalResponder<T>
     where
         T: Send + 'static;
     type Batch<T>

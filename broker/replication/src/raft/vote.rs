@@ -1,6 +1,6 @@
 //! Votes that override openraft's leader lease, which never expires in a partition.
 
-use super::state_machine::Machine;
+use super::state_machine::StateMachineAdapter;
 use super::types::TypeConfig;
 use openraft::Raft;
 use openraft::errors::RaftError;
@@ -11,7 +11,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 /// openraft ignores its lease only if the request names this replica's current vote. That is read from the core, because
 /// metrics lag. If it changes meanwhile, the request may be refused.
 pub(super) async fn vote_ignoring_lease(
-    raft: &Raft<TypeConfig, Machine>,
+    raft: &Raft<TypeConfig, StateMachineAdapter>,
     mut request: VoteRequest<TypeConfig>,
 ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
     let current = raft.with_raft_state(|state| *state.vote_ref()).await?;

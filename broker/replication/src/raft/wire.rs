@@ -41,7 +41,7 @@ pub enum WireError {
     Codec(#[from] CodecError),
 }
 
-pub(super) fn vote_out(vote: &RaftVote) -> rpc::Vote {
+pub(super) fn encode_vote(vote: &RaftVote) -> rpc::Vote {
     rpc::Vote {
         term: vote.leader_id.term,
         voted_for: vote.leader_id.voted_for,
@@ -49,7 +49,7 @@ pub(super) fn vote_out(vote: &RaftVote) -> rpc::Vote {
     }
 }
 
-pub(super) fn vote_in(vote: Option<rpc::Vote>) -> Result<RaftVote, WireError> {
+pub(super) fn decode_vote(vote: Option<rpc::Vote>) -> Result<RaftVote, WireError> {
     let vote = vote.ok_or(WireError::Missing("vote"))?;
     Ok(RaftVote {
         leader_id: LeaderId::new(vote.term, vote.voted_for),
@@ -57,25 +57,25 @@ pub(super) fn vote_in(vote: Option<rpc::Vote>) -> Result<RaftVote, WireError> {
     })
 }
 
-pub(super) fn id_out(id: &LogId) -> rpc::LogId {
+pub(super) fn encode_log_id(id: &LogId) -> rpc::LogId {
     rpc::LogId {
         term: id.committed_leader_id().term,
         index: id.index(),
     }
 }
 
-pub(super) fn entry_id_in(id: rpc::LogId) -> EntryId {
+pub(super) fn decode_entry_id(id: rpc::LogId) -> EntryId {
     EntryId {
         term: id.term,
         index: id.index,
     }
 }
 
-pub(super) fn id_in(id: rpc::LogId) -> LogId {
+pub(super) fn decode_log_id(id: rpc::LogId) -> LogId {
     log_id(id.term, id.index)
 }
 
-fn entry_out(entry: RaftEntry) -> Result<rpc::Entry, WireError> {
+fn encode_entry(entry: RaftEntry) -> Result<rpc::Entry, WireError> {
     let id = entry.log_id();
     let control = |number: u8, body: Bytes| rpc::Entry {
         term: id.committed_leader_id().term,
@@ -119,7 +119,7 @@ fn detach_small_batch(entry: &mut rpc::Entry) {
     }
 }
 
-fn entry_in(mut entry: rpc::Entry) -> Result<RaftEntry, WireError> {
+fn decode_entry(mut entry: rpc::Entry) -> Result<RaftEntry, WireError> {
     detach_small_batch(&mut entry);
     let id = log_id(entry.term, entry.index);
     let payload = match entry.kind {
@@ -144,23 +144,23 @@ fn entry_in(mut entry: rpc::Entry) -> Result<RaftEntry, WireError> {
     Ok(RaftEntry::new(id, payload))
 }
 
-pub(super) fn append_out(
+pub(super) fn encode_append_request(
     request: AppendEntriesRequest<TypeConfig>,
 ) -> Result<rpc::AppendRequest, WireError> {
-    let entries = request.entries.into_iter().map(entry_out);
+    let entries = request.entries.into_iter().map(encode_entry);
     Ok(rpc::AppendRequest {
-        vote: Some(vote_out(&request.vote)),
-        previous: request.prev_log_id.as_ref().map(id_out),
-        committed: request.leader_commit.as_ref().map(id_out),
+        vote: Some(encode_vote(&request.vote)),
+        previous: request.prev_log_id.as_ref().map(encode_log_id),
+        committed: request.leader_commit.as_ref().map(encode_log_id),
         entries: entries.collect::<Result<_, _>>()?,
     })
 }
 
-pub(super) fn append_in(
+pub(super) fn decode_append_request(
     request: rpc::AppendRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, WireError> {
-    let entries = request.entries.into_iter().map(entry_in);
-    let vote = vote_in(request.vote)?;
+    let entries = request.entries.into_iter().map(decode_entry);
+    let vote = decode_vote(request.vote)?;
     // Up to 0.1.2, a leader whose term has ended can send the commit index of a later one. openraft would
     // then commit this request's entries, which that term may have replaced.
     let committed = request
@@ -168,17 +168,17 @@ pub(super) fn append_in(
         .filter(|id| id.term <= vote.leader_id.term);
     Ok(AppendEntriesRequest {
         vote,
-        prev_log_id: request.previous.map(id_in),
-        leader_commit: committed.map(id_in),
+        prev_log_id: request.previous.map(decode_log_id),
+        leader_commit: committed.map(decode_log_id),
         entries: entries.collect::<Result<_, _>>()?,
     })
 }
 
-pub(super) fn appended_out(result: AppendResult) -> rpc::AppendResponse {
+pub(super) fn encode_append_response(result: AppendResult) -> rpc::AppendResponse {
     let outcome = match result {
         Ok(_) => Outcome::Success(true),
         Err(AppendError::Conflict { .. }) => Outcome::Conflict(true),
-        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_out(&vote)),
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(encode_vote(&vote)),
     };
     rpc::AppendResponse {
         outcome: Some(outcome),
@@ -211,102 +211,114 @@ impl AppendRange {
     }
 }
 
-pub(super) fn appended_in(
+pub(super) fn decode_append_response(
     response: rpc::AppendResponse,
     range: AppendRange,
 ) -> Result<AppendResult, WireError> {
     let outcome = response.outcome.ok_or(WireError::Missing("outcome"))?;
     Ok(match outcome {
         Outcome::Success(_) => Ok(range.last),
-        Outcome::Partial(upto) => Ok((upto != rpc::LogId::default()).then(|| id_in(upto))),
+        Outcome::Partial(upto) => Ok((upto != rpc::LogId::default()).then(|| decode_log_id(upto))),
         Outcome::Conflict(_) => Err(AppendError::Conflict {
             log_id: range
                 .previous
                 .ok_or(WireError::Missing("conflicting entry"))?,
             hint: None,
         }),
-        Outcome::HigherVote(vote) => Err(AppendError::HigherVote(vote_in(Some(vote))?)),
+        Outcome::HigherVote(vote) => Err(AppendError::HigherVote(decode_vote(Some(vote))?)),
     })
 }
 
-pub(super) fn ask_vote_out(request: &VoteRequest<TypeConfig>, pre_vote: bool) -> rpc::VoteRequest {
+pub(super) fn encode_vote_request(
+    request: &VoteRequest<TypeConfig>,
+    pre_vote: bool,
+) -> rpc::VoteRequest {
     rpc::VoteRequest {
-        vote: Some(vote_out(&request.vote)),
-        last: request.last_log_id.as_ref().map(id_out),
+        vote: Some(encode_vote(&request.vote)),
+        last: request.last_log_id.as_ref().map(encode_log_id),
         transfer: request.leadership_transfer_from.is_some(),
         pre_vote,
     }
 }
 
 /// The caller acts on the flags `transfer` and `pre_vote`.
-pub(super) fn ask_vote_in(request: rpc::VoteRequest) -> Result<VoteRequest<TypeConfig>, WireError> {
+pub(super) fn decode_vote_request(
+    request: rpc::VoteRequest,
+) -> Result<VoteRequest<TypeConfig>, WireError> {
     Ok(VoteRequest::new(
-        vote_in(request.vote)?,
-        request.last.map(id_in),
+        decode_vote(request.vote)?,
+        request.last.map(decode_log_id),
     ))
 }
 
-pub(super) fn voted_out(response: &VoteResponse<TypeConfig>) -> rpc::VoteResponse {
+pub(super) fn encode_vote_response(response: &VoteResponse<TypeConfig>) -> rpc::VoteResponse {
     rpc::VoteResponse {
-        vote: Some(vote_out(&response.vote)),
-        last: response.last_log_id.as_ref().map(id_out),
+        vote: Some(encode_vote(&response.vote)),
+        last: response.last_log_id.as_ref().map(encode_log_id),
         granted: response.vote_granted,
     }
 }
 
-pub(super) fn voted_in(response: rpc::VoteResponse) -> Result<VoteResponse<TypeConfig>, WireError> {
-    let vote = vote_in(response.vote)?;
-    let last = response.last.map(id_in);
+pub(super) fn decode_vote_response(
+    response: rpc::VoteResponse,
+) -> Result<VoteResponse<TypeConfig>, WireError> {
+    let vote = decode_vote(response.vote)?;
+    let last = response.last.map(decode_log_id);
     Ok(VoteResponse::new(vote, last, response.granted))
 }
 
-pub(super) fn transfer_out(request: &TransferLeaderRequest<TypeConfig>) -> rpc::TransferRequest {
+pub(super) fn encode_transfer_request(
+    request: &TransferLeaderRequest<TypeConfig>,
+) -> rpc::TransferRequest {
     rpc::TransferRequest {
-        from: Some(vote_out(request.from_leader())),
+        from: Some(encode_vote(request.from_leader())),
         to: *request.to_node_id(),
-        last: request.last_log_id().map(id_out),
+        last: request.last_log_id().map(encode_log_id),
     }
 }
 
-pub(super) fn transfer_in(
+pub(super) fn decode_transfer_request(
     request: rpc::TransferRequest,
 ) -> Result<TransferLeaderRequest<TypeConfig>, WireError> {
-    let last = request.last.map(id_in);
+    let last = request.last.map(decode_log_id);
     Ok(TransferLeaderRequest::new(
-        vote_in(request.from)?,
+        decode_vote(request.from)?,
         request.to,
         last,
     ))
 }
 
-pub(super) fn snapshot_out(
+pub(super) fn encode_snapshot_request(
     vote: &RaftVote,
     snapshot: SnapshotOf<TypeConfig, Bytes>,
 ) -> Result<rpc::SnapshotRequest, WireError> {
     let Snapshot { meta, snapshot } = snapshot;
     Ok(rpc::SnapshotRequest {
-        vote: Some(vote_out(vote)),
-        last: meta.last_log_id.as_ref().map(id_out),
-        membership_at: meta.last_membership.log_id().as_ref().map(id_out),
+        vote: Some(encode_vote(vote)),
+        last: meta.last_log_id.as_ref().map(encode_log_id),
+        membership_at: meta.last_membership.log_id().as_ref().map(encode_log_id),
         membership: encode_membership(meta.last_membership.membership())?,
         state: snapshot,
     })
 }
 
-pub(super) fn snapshot_in(
+pub(super) fn decode_snapshot_request(
     request: rpc::SnapshotRequest,
 ) -> Result<(RaftVote, SnapshotOf<TypeConfig, Bytes>), WireError> {
     let membership = decode_membership(&request.membership)?;
     let meta = SnapshotMetaOf::<TypeConfig> {
-        last_log_id: request.last.map(id_in),
-        last_membership: StoredMembership::new(request.membership_at.map(id_in), membership),
+        last_log_id: request.last.map(decode_log_id),
+        last_membership: StoredMembership::new(
+            request.membership_at.map(decode_log_id),
+            membership,
+        ),
     };
     let snapshot = Snapshot {
         meta,
         // The replica keeps it, and a slice would keep the whole receive buffer.
         snapshot: Bytes::copy_from_slice(&request.state),
     };
-    Ok((vote_in(request.vote)?, snapshot))
+    Ok((decode_vote(request.vote)?, snapshot))
 }
 
 #[cfg(test)]
@@ -324,13 +336,13 @@ mod tests {
     fn only_a_large_batch_keeps_its_frame_in_memory() {
         let frame: Bytes = (0..100_000_u32).map(|i| i as u8).collect();
         for (end, is_copied) in [(1_000, true), (50_000, false)] {
-            let received = entry_in(rpc::Entry {
+            let received = decode_entry(rpc::Entry {
                 kind: DATA,
                 head: frame.slice(..16),
                 body: frame.slice(16..end),
                 ..rpc::Entry::default()
             });
-            let entry = entry_out(received.unwrap()).unwrap();
+            let entry = encode_entry(received.unwrap()).unwrap();
             assert_eq!(entry.head, frame[..16]);
             assert_eq!(entry.body, frame[16..end]);
             assert_eq!(frame.is_unique(), is_copied);
@@ -338,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_comes_back_as_it_was() {
+    fn an_append_round_trips() {
         let data = Proposal {
             head: Bytes::from_static(b"head"),
             base_offset: 17,
@@ -356,21 +368,22 @@ mod tests {
             leader_commit: None,
             entries,
         };
-        let back = append_in(append_out(request.clone()).unwrap()).unwrap();
+        let back = decode_append_request(encode_append_request(request.clone()).unwrap()).unwrap();
         assert_eq!(
             (back.vote, back.prev_log_id),
             (request.vote, request.prev_log_id)
         );
         // Only the base offset is not sent, because each replica derives it.
-        let said = format!("{:?}", request.entries).replace("base_offset: 17", "base_offset: -1");
-        assert_eq!(format!("{:?}", back.entries), said);
+        let expected =
+            format!("{:?}", request.entries).replace("base_offset: 17", "base_offset: -1");
+        assert_eq!(format!("{:?}", back.entries), expected);
     }
 
     #[test]
     fn an_append_without_a_vote_is_refused() {
         let request = rpc::AppendRequest::default();
         assert!(matches!(
-            append_in(request),
+            decode_append_request(request),
             Err(WireError::Missing("vote"))
         ));
     }
@@ -378,18 +391,21 @@ mod tests {
     #[test]
     fn an_entry_of_no_known_kind_is_refused() {
         let request = rpc::AppendRequest {
-            vote: Some(vote_out(&vote())),
+            vote: Some(encode_vote(&vote())),
             entries: vec![rpc::Entry {
                 kind: 1_000,
                 ..rpc::Entry::default()
             }],
             ..rpc::AppendRequest::default()
         };
-        assert!(matches!(append_in(request), Err(WireError::Kind(1_000))));
+        assert!(matches!(
+            decode_append_request(request),
+            Err(WireError::Kind(1_000))
+        ));
     }
 
     #[test]
-    fn answers_come_back_as_they_were() {
+    fn responses_round_trip() {
         let range = AppendRange {
             previous: Some(log_id(2, 4)),
             last: Some(log_id(2, 6)),
@@ -404,15 +420,21 @@ mod tests {
             Err(AppendError::HigherVote(vote())),
         ] {
             assert_eq!(
-                appended_in(appended_out(result.clone()), range).unwrap(),
+                decode_append_response(encode_append_response(result.clone()), range).unwrap(),
                 result
             );
         }
         let partial = rpc::AppendResponse {
-            outcome: Some(Outcome::Partial(id_out(&log_id(2, 5)))),
+            outcome: Some(Outcome::Partial(encode_log_id(&log_id(2, 5)))),
         };
-        assert_eq!(appended_in(partial, range).unwrap(), Ok(Some(log_id(2, 5))));
+        assert_eq!(
+            decode_append_response(partial, range).unwrap(),
+            Ok(Some(log_id(2, 5)))
+        );
         let voted = VoteResponse::<TypeConfig>::new(vote(), Some(log_id(1, 1)), true);
-        assert_eq!(voted_in(voted_out(&voted)).unwrap(), voted);
+        assert_eq!(
+            decode_vote_response(encode_vote_response(&voted)).unwrap(),
+            voted
+        );
     }
 }

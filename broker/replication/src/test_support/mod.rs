@@ -6,11 +6,11 @@ pub mod trio;
 
 use crate::config::topic::TopicConfig;
 use crate::partition::{Clock, Partition, PartitionSpec};
-use crate::raft::{Links, Timers};
+use crate::raft::{ElectionTimers, GroupLinks};
 use bytes::Bytes;
 use logd_proto::Uuid;
 use logd_storage::vfs::{RealFs, SimFs};
-use logd_storage::{Disk, DiskOptions, Entry, EntryId, Kind, LogKey, Pump};
+use logd_storage::{Disk, DiskOptions, Entry, EntryId, LogEntryKind, LogKey, Pump};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub fn records(term: u64, indexes: Range<u64>) -> Vec<Entry> {
     let record = |index| Entry {
         id: EntryId { term, index },
-        kind: Kind::Data,
+        kind: LogEntryKind::Data,
         base_offset: index as i64,
         records: 1,
         max_timestamp: -1,
@@ -76,7 +76,7 @@ pub async fn open_at(clock: Clock) -> (tempfile::TempDir, Arc<Partition>) {
 
 pub async fn open_on(disk: Disk, clock: Clock) -> Arc<Partition> {
     let partition = opened_on(disk, clock).await;
-    partition.raft().serving(TIMEOUT).await.unwrap();
+    partition.raft().wait_until_serving(TIMEOUT).await.unwrap();
     partition
 }
 
@@ -106,15 +106,15 @@ fn spec(clock: Clock) -> PartitionSpec {
         bootstraps: true,
         floor: 0,
         generation: 0,
-        begins: 0,
+        recovery_term: 0,
         epochs_after: 0,
         internal: false,
-        leases: Arc::new(trio::Wires::default()),
-        timers: Timers::None,
-        links: Links {
-            transport: Arc::new(crate::raft::Alone),
+        leases: Arc::new(trio::TestNetwork::default()),
+        timers: ElectionTimers::None,
+        links: GroupLinks {
+            transport: Arc::new(crate::raft::NoTransport),
             throttle: crate::raft::Throttle::new(0),
-            exchange: crate::raft::Exchange::new(
+            router: crate::raft::GroupRouter::new(
                 Arc::new(|_| false),
                 Arc::new(|| true),
                 Arc::new(Default::default),

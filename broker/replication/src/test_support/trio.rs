@@ -4,7 +4,7 @@
 use super::{TIMEOUT, disk_at, open_spec, spec};
 use crate::config::topic::{TopicConfig, TopicDefaults};
 use crate::partition::{Partition, PartitionSpec, PeerLeases};
-use crate::raft::{CallError, CreditFuture, DiskId, Exchange, Links, Throttle, Transport};
+use crate::raft::{CallError, CreditFuture, DiskId, GroupLinks, GroupRouter, Throttle, Transport};
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::group_message::Kind;
 use logd_proto::rpc::peer::{CreditRequest, GroupMessage};
@@ -16,27 +16,27 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 #[derive(Default)]
-pub struct Wires {
-    pub exchanges: RwLock<HashMap<DiskId, Exchange>>,
+pub struct TestNetwork {
+    pub routers: RwLock<HashMap<DiskId, GroupRouter>>,
     /// Replicas that receive no messages.
-    pub cut: RwLock<BTreeSet<DiskId>>,
+    pub unreachable: RwLock<BTreeSet<DiskId>>,
     /// Replicas that grant the leader no lease.
-    pub silent: RwLock<BTreeSet<DiskId>>,
+    pub without_lease: RwLock<BTreeSet<DiskId>>,
     /// Replicas whose disks are full.
     pub full: RwLock<BTreeSet<DiskId>>,
     /// Replicas whose disks keep their remaining space for other groups.
     pub without_headroom: RwLock<BTreeSet<DiskId>>,
     /// Whether full disks have a reserve.
-    pub spare: AtomicBool,
+    pub has_reserve: AtomicBool,
     /// How many of the next lease checks fail.
-    pub doubts: AtomicUsize,
+    pub failing_lease_checks: AtomicUsize,
     /// How long a message takes to arrive.
     pub latency: RwLock<Option<Duration>>,
 }
 
-impl PeerLeases for Wires {
+impl PeerLeases for TestNetwork {
     fn was_granted_recently(&self, disk: DiskId) -> bool {
-        !self.silent.read().contains(&disk)
+        !self.without_lease.read().contains(&disk)
     }
 
     fn expirations(&self) -> u64 {
@@ -44,26 +44,27 @@ impl PeerLeases for Wires {
     }
 
     fn is_granted(&self, disk: DiskId) -> bool {
-        let doubts = &self.doubts;
-        let doubted = doubts.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
-            left.checked_sub(1)
-        });
-        doubted.is_err() && !self.silent.read().contains(&disk)
+        let failing_lease_checks = &self.failing_lease_checks;
+        let failed =
+            failing_lease_checks.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
+                left.checked_sub(1)
+            });
+        failed.is_err() && !self.without_lease.read().contains(&disk)
     }
 }
 
-struct Line(Arc<Wires>);
+struct TestTransport(Arc<TestNetwork>);
 
-impl Transport for Line {
+impl Transport for TestTransport {
     fn request_credit(
         &self,
         to: DiskId,
         request: CreditRequest,
         _: Duration,
     ) -> Option<CreditFuture> {
-        let open = self.0.exchanges.read().get(&to).cloned();
-        let reachable = open.filter(|_| !self.0.cut.read().contains(&to));
-        let response = reachable.map(|exchange| exchange.grant_credit(1, request));
+        let open = self.0.routers.read().get(&to).cloned();
+        let reachable = open.filter(|_| !self.0.unreachable.read().contains(&to));
+        let response = reachable.map(|router| router.grant_credit(1, request));
         let why = "it is cut off".to_owned();
         Some(Box::pin(async move {
             Ok(response.ok_or(CallError::Unreachable { to, why })?.await)
@@ -76,15 +77,15 @@ impl Transport for Line {
         _: Duration,
     ) -> BoxFuture<'static, Result<Kind, CallError>> {
         let (to, latency) = (message.to, *self.0.latency.read());
-        let open = self.0.exchanges.read().get(&to).cloned();
-        match open.filter(|_| !self.0.cut.read().contains(&to)) {
-            Some(exchange) => Box::pin(async move {
+        let open = self.0.routers.read().get(&to).cloned();
+        match open.filter(|_| !self.0.unreachable.read().contains(&to)) {
+            Some(router) => Box::pin(async move {
                 if let Some(latency) = latency {
                     tokio::time::sleep(latency).await;
                 }
-                match exchange.deliver(message).await {
+                match router.deliver(message).await {
                     Kind::Refused(why) => Err(CallError::Refused { to, why }),
-                    answer => Ok(answer),
+                    response => Ok(response),
                 }
             }),
             None => {
@@ -97,35 +98,38 @@ impl Transport for Line {
 
 pub struct Trio {
     pub leader: Arc<Partition>,
-    pub wires: Arc<Wires>,
+    pub network: Arc<TestNetwork>,
     pub others: Vec<(tempfile::TempDir, Arc<Partition>)>,
     pub _dir: tempfile::TempDir,
 }
 
-pub async fn open(replica: DiskId, wires: &Arc<Wires>) -> (tempfile::TempDir, Arc<Partition>) {
+pub async fn open(
+    replica: DiskId,
+    network: &Arc<TestNetwork>,
+) -> (tempfile::TempDir, Arc<Partition>) {
     let dir = tempfile::tempdir().unwrap();
     let disk = disk_at(dir.path());
-    (dir, open_on(disk, replica, wires).await)
+    (dir, open_on(disk, replica, network).await)
 }
 
-pub async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Partition> {
-    let disks = wires.clone();
+pub async fn open_on(disk: Disk, replica: DiskId, network: &Arc<TestNetwork>) -> Arc<Partition> {
+    let disks = network.clone();
     let space = Arc::new(move || crate::raft::DiskSpace {
         is_full: disks.full.read().contains(&replica),
         is_low: disks.without_headroom.read().contains(&replica),
-        has_reserve: disks.spare.load(Ordering::Acquire),
+        has_reserve: disks.has_reserve.load(Ordering::Acquire),
     });
-    let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), space).yielding_space();
-    wires.exchanges.write().insert(replica, exchange.clone());
+    let router = GroupRouter::new(Arc::new(|_| false), Arc::new(|| true), space).yielding_space();
+    network.routers.write().insert(replica, router.clone());
     let spec = PartitionSpec {
         replica,
         initial_voters: BTreeSet::from([1, 2, 3]),
         bootstraps: replica == 1,
-        leases: wires.clone(),
-        links: Links {
-            transport: Arc::new(Line(wires.clone())),
+        leases: network.clone(),
+        links: GroupLinks {
+            transport: Arc::new(TestTransport(network.clone())),
             throttle: Throttle::new(0),
-            exchange,
+            router,
         },
         ..spec(Arc::new(|| 0))
     };
@@ -134,13 +138,13 @@ pub async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Par
 
 impl Trio {
     pub async fn open() -> Self {
-        let wires = Arc::<Wires>::default();
-        let others = vec![open(2, &wires).await, open(3, &wires).await];
-        let (dir, leader) = open(1, &wires).await;
-        leader.raft().serving(TIMEOUT).await.unwrap();
+        let network = Arc::<TestNetwork>::default();
+        let others = vec![open(2, &network).await, open(3, &network).await];
+        let (dir, leader) = open(1, &network).await;
+        leader.raft().wait_until_serving(TIMEOUT).await.unwrap();
         Self {
             leader,
-            wires,
+            network,
             others,
             _dir: dir,
         }
@@ -148,13 +152,14 @@ impl Trio {
 
     /// Stops all messages and heartbeats of a follower.
     pub fn isolate(&self, follower: DiskId) {
-        self.wires.cut.write().insert(follower);
-        self.wires.silent.write().insert(follower);
+        self.network.unreachable.write().insert(follower);
+        self.network.without_lease.write().insert(follower);
     }
 
-    pub fn wants_in_sync(&self, replicas: &str) {
-        let asked = BTreeMap::from([("min.insync.replicas".to_owned(), replicas.to_owned())]);
-        let asked = TopicConfig::parse(&asked).unwrap();
-        self.leader.reconfigure(&asked, &TopicDefaults::default());
+    pub fn set_min_insync_replicas(&self, replicas: &str) {
+        let settings = BTreeMap::from([("min.insync.replicas".to_owned(), replicas.to_owned())]);
+        let settings = TopicConfig::parse(&settings).unwrap();
+        self.leader
+            .reconfigure(&settings, &TopicDefaults::default());
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use logd_coordinator::Host;
 use logd_proto::record_batch::BatchHeader;
 use logd_replication::partition::{
-    AppendError, LeaderWait, Partition, Registry, ValidBatch, WriteClass,
+    AppendError, LeaderWait, Partition, PartitionRegistry, ValidBatch, WriteClass,
 };
 use logd_replication::peers::{TunnelReceiver, TunnelSender};
 use prost::Message;
@@ -19,7 +19,7 @@ pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct ChunkServer {
     pub host: Arc<dyn Host>,
-    pub registry: Arc<Registry>,
+    pub registry: Arc<PartitionRegistry>,
     /// Whether the disk has more free space than topics need, which objects and their garbage must leave.
     pub has_headroom: Arc<dyn Fn() -> bool + Send + Sync>,
 }

@@ -66,18 +66,22 @@ impl Console {
             offset,
             metadata: String::new(),
         }];
-        let committed = self.admin.set_group_offsets("billing", &offsets).await;
+        let committed = self.admin.alter_group_offsets("billing", &offsets).await;
         committed.expect("a commit");
     }
 
     async fn committed(&self) -> Vec<i64> {
-        let offsets = self.admin.group_offsets("billing").await.expect("offsets");
+        let offsets = self
+            .admin
+            .list_group_offsets("billing")
+            .await
+            .expect("offsets");
         offsets.iter().map(|at| at.offset).collect()
     }
 
     async fn end_offset(&self, topic: &str) -> i64 {
         let partition = [(topic.to_owned(), 0)];
-        let found = self.admin.offsets(&partition, OffsetAt::End).await;
+        let found = self.admin.list_offsets(&partition, OffsetAt::End).await;
         found.expect("a response")[0].offset.expect("an offset")
     }
 
@@ -411,7 +415,7 @@ async fn what_a_page_shows_can_be_entered() {
     let fields = "name=t&configs=retention.ms=7D%0Aretention.bytes=10GB";
     let created = browser.submit("/console/create-topic", fields).await;
     assert_eq!(created.status, 303, "{created:?}");
-    let settings = console.admin.topic_settings("t").await.unwrap();
+    let settings = console.admin.describe_topic_configs("t").await.unwrap();
     for (name, value) in [
         ("retention.ms", "604800000"),
         ("retention.bytes", "10000000000"),

@@ -29,7 +29,7 @@ async fn the_live_tail_follows_new_partitions_and_reports_deleted_records() {
     let browser = Browser::of(broker.admin).await;
     let page = browser.until_shown(RECORDS, "id=\"r-0-0\"").await;
 
-    admin.add_partitions("orders", 2, false).await.unwrap();
+    admin.create_partitions("orders", 2, false).await.unwrap();
     produce(1).await;
     let page = browser.until_shown(&next_poll(&page), "id=\"r-1-0\"").await;
     assert!(!page.body.contains("id=\"r-0-0\""), "{page:?}");

@@ -20,7 +20,7 @@ async fn secured(pki: &Pki, more: &[(&'static str, String)]) -> (Broker, Admin) 
     let broker = Broker::start_with(&settings);
     let admin = client(&[broker.kafka], Some(&pki.user(ADMIN))).admin();
     admin
-        .set_user("ann", b"ann-password")
+        .upsert_user("ann", b"ann-password")
         .await
         .expect("a user");
     (broker, admin)
@@ -82,7 +82,7 @@ async fn a_session_begins_with_a_password_and_ends_with_it() {
     assert_eq!(first.post("/console/logout", &logout).await.status, 303);
     assert!(!first.is_let_in().await && second.is_let_in().await);
 
-    admin.set_user("ann", b"changed").await.expect("changed");
+    admin.upsert_user("ann", b"changed").await.expect("changed");
     second.until_locked_out().await;
     let third = browser.log_in("user=ann&password=changed").await;
     admin.delete_user("ann").await.expect("deleted");
@@ -157,7 +157,7 @@ async fn securing_a_running_cluster_locks_out_anonymous_viewers() {
     assert!(browser.is_let_in().await);
     let acls = BTreeMap::from([("logd.auth.acls".to_owned(), Some("on".to_owned()))]);
     let admin = client(&[broker.kafka], None).admin();
-    let altered = admin.alter_broker_settings(None, &acls, false).await;
+    let altered = admin.alter_broker_configs(None, &acls, false).await;
     altered.expect("secured");
     browser.until_locked_out().await;
 }

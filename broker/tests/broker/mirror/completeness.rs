@@ -193,7 +193,7 @@ async fn an_offset_conflict_blocks_exactly_its_topics() {
             metadata: String::new(),
         });
         admin(broker)
-            .set_group_offsets("g", &offsets)
+            .alter_group_offsets("g", &offsets)
             .await
             .expect("a commit");
     };

@@ -125,11 +125,14 @@ async fn topics_settings_and_partitions_follow_the_source() {
     assert_eq!(setting(&target.broker, "segment.ms").await, "3600000");
 
     let refused = admin(&target.broker)
-        .add_partitions("t", 2, false)
+        .create_partitions("t", 2, false)
         .await
         .unwrap_err();
     assert!(refused.to_string().contains("mirror"), "{refused}");
-    admin(&source).add_partitions("t", 2, false).await.unwrap();
+    admin(&source)
+        .create_partitions("t", 2, false)
+        .await
+        .unwrap();
     let mut request = produce("t", -1, 30_000, vec![fresh_batch()]);
     request.topic_data[0].partition_data[0].index = 1;
     until_seen(

@@ -263,14 +263,14 @@ pub async fn commit(broker: &Broker, group: &str, offset: i64) {
         metadata: format!("of {group}"),
     };
     admin(broker)
-        .set_group_offsets(group, &[offset])
+        .alter_group_offsets(group, &[offset])
         .await
         .expect("a commit");
 }
 
 pub async fn committed(broker: &Broker, group: &str) -> Option<i64> {
     let found = admin(broker)
-        .group_offsets(group)
+        .list_group_offsets(group)
         .await
         .expect("offsets")
         .pop()?;

@@ -7,7 +7,7 @@ use crate::tiered::fixture::{BACKUP, Bucket, SMALL_SEGMENTS, back_up, restore};
 use bytes::Bytes;
 use logd::cluster::METADATA_TOPIC;
 use logd_proto::record_batch::{BatchBuilder, BatchHeader, Records, verify_checksum};
-use logd_storage::inspect::{Directory, IfRunning, Severity};
+use logd_storage::inspect::{DataDirectory, IfRunning, Severity};
 use logd_storage::vfs::RealFs;
 use std::sync::Arc;
 
@@ -39,8 +39,9 @@ async fn until_offsets(broker: &Broker, topic: &str, expected: &[i64]) {
 /// The checks of `logctl debug verify`. Returns how many entries span a gap.
 fn verify_disk(broker: &mut Broker) -> usize {
     broker.kill();
-    let directory = Directory::open(Arc::new(RealFs), broker.data.path(), IfRunning::ReadAnyway)
-        .expect("it opens");
+    let directory =
+        DataDirectory::open(Arc::new(RealFs), broker.data.path(), IfRunning::ReadAnyway)
+            .expect("it opens");
     let mut gaps = 0;
     directory.verify(
         &mut |entry| {
@@ -53,10 +54,13 @@ fn verify_disk(broker: &mut Broker) -> usize {
                     header.max_timestamp
                 };
                 assert_eq!(
-                    (entry.row.end_offset(), entry.row.max_timestamp),
+                    (
+                        entry.index_entry.end_offset(),
+                        entry.index_entry.max_timestamp
+                    ),
                     (header.next_offset(), timestamp)
                 );
-                gaps += usize::from(entry.row.base_offset < header.base_offset);
+                gaps += usize::from(entry.index_entry.base_offset < header.base_offset);
             }
             None
         },

@@ -330,7 +330,7 @@ async fn settings_of_kafka_3_are_copied() {
 
     let settings = async || {
         admin(&target.broker)
-            .topic_settings("t")
+            .describe_topic_configs("t")
             .await
             .unwrap_or_default()
     };

@@ -36,8 +36,11 @@ async fn a_link_needs_only_read_access_and_reveals_no_password() {
         offset: 1,
         metadata: String::new(),
     }];
-    there.set_group_offsets("g", &offsets).await.unwrap();
-    there.set_user("link", PASSWORD.as_bytes()).await.unwrap();
+    there.alter_group_offsets("g", &offsets).await.unwrap();
+    there
+        .upsert_user("link", PASSWORD.as_bytes())
+        .await
+        .unwrap();
     let allow = async |operation, kind| {
         there
             .create_acls(&[Acl::allow("User:link", operation, kind, "*")])
@@ -83,14 +86,14 @@ async fn a_link_needs_only_read_access_and_reveals_no_password() {
     allow(Operation::Read, ResourceKind::Topic).await;
     until_seen(
         "the offsets",
-        async || here.group_offsets("g").await.unwrap(),
+        async || here.list_group_offsets("g").await.unwrap(),
         |copied| *copied == offsets,
     )
     .await;
     assert_eq!(target.verify("t", 1).await.equal_records, 1);
 
     let rotated = format!("{PASSWORD}-2");
-    there.set_user("link", rotated.as_bytes()).await.unwrap();
+    there.upsert_user("link", rotated.as_bytes()).await.unwrap();
     source.kill();
     source.restart();
     assert!(

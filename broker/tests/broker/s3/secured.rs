@@ -136,7 +136,10 @@ async fn only_bucket_acls_open_buckets_and_denials_are_reported() {
     assert_eq!(ann.get("/box/k").outcome().await, denied);
 
     let mut operator = operator(&cluster.pki.user(ADMIN), cluster.members[0].rpc).await;
-    let report = operator.describe_security(DescribeSecurityRequest { here: true });
+    let report = operator.describe_security(DescribeSecurityRequest {
+        here: true,
+        ..Default::default()
+    });
     let report = report.await.unwrap().into_inner().brokers.remove(0);
     let port = report.ports.iter().find(|port| port.kind == "s3").unwrap();
     assert!(port.closed && port.tls == "on");
@@ -163,7 +166,11 @@ async fn only_bucket_acls_open_buckets_and_denials_are_reported() {
 #[tokio::test]
 async fn deleting_a_key_or_its_user_ends_its_requests_on_every_broker() {
     let (cluster, root) = SecuredCluster::start(3, &[]).await;
-    cluster.admin().set_user("bob", b"password").await.unwrap();
+    cluster
+        .admin()
+        .upsert_user("bob", b"password")
+        .await
+        .unwrap();
     let (ann, bob) = (cluster.user("ann").await, cluster.user("bob").await);
     let all = rule(ALLOW, "*", Operation::All, "bucket:box");
     cluster.add_acls(vec![all]).await;

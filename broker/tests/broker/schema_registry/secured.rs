@@ -55,7 +55,7 @@ async fn each_login_gets_only_the_subjects_of_its_acls() {
     };
     let basic = |text: &str| login(format!("Basic {}", BASE64.encode(text)));
     let bearer = |expires_in| login(format!("Bearer {}", token(1, expires_in)));
-    admin.set_user("ann", b"her:password").await.unwrap();
+    admin.upsert_user("ann", b"her:password").await.unwrap();
     let ann = basic("ann:her:password");
     until_seen(
         "the user",

@@ -91,13 +91,13 @@ impl SecuredEnsemble {
         let admin = ensemble.admin();
         let in_sync = async || {
             let topic = admin.describe_topic("__tree").await.ok()?;
-            Some(topic.partitions.first()?.in_sync.len())
+            Some(topic.partitions.first()?.isr.len())
         };
         until_seen("the tree's replicas", in_sync, |count| *count == Some(3)).await;
         for user in users {
             let secret = password(user).split_off(user.len() + 1);
             admin
-                .set_user(user, secret.as_bytes())
+                .upsert_user(user, secret.as_bytes())
                 .await
                 .expect("a user");
         }

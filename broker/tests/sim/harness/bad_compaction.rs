@@ -11,7 +11,7 @@ use crate::invariants::one_piece;
 use crate::workloads::keyed::{Record, records};
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchHeader, patched_header, retain};
-use logd_storage::{BaseSegment, Log, Row};
+use logd_storage::{BaseSegment, IndexEntry, Log};
 use std::collections::BTreeMap;
 
 const EVERY_MS: u64 = 10;
@@ -20,7 +20,7 @@ const EVERY_MS: u64 = 10;
 const NEVER: i64 = i64::MAX / 4;
 
 /// What becomes of a segment: its entries, and whether any is other than it was.
-type Forged = (Vec<(Row, Bytes)>, bool);
+type Forged = (Vec<(IndexEntry, Bytes)>, bool);
 
 impl World {
     /// Rewrites a segment of the faulty broker, if the injected bug is in compaction.
@@ -76,7 +76,10 @@ fn is_needed(record: &Record, all: &[Record]) -> bool {
     record.is_tombstone() && removes && !all.iter().any(newer)
 }
 
-fn without(entries: Vec<(Row, Bytes)>, goes: impl Fn(&Record) -> bool) -> Result<Forged, String> {
+fn without(
+    entries: Vec<(IndexEntry, Bytes)>,
+    goes: impl Fn(&Record) -> bool,
+) -> Result<Forged, String> {
     let (mut left, mut differs) = (Vec::new(), false);
     for (row, batch) in entries {
         let shown: BTreeMap<i64, Record> = match batch.is_empty() {
@@ -99,8 +102,8 @@ fn without(entries: Vec<(Row, Bytes)>, goes: impl Fn(&Record) -> bool) -> Result
 }
 
 /// The first batch with a gap behind it moves up by one.
-fn renumbered(mut entries: Vec<(Row, Bytes)>) -> Forged {
-    let has_gap = |pair: &[(Row, Bytes)]| {
+fn renumbered(mut entries: Vec<(IndexEntry, Bytes)>) -> Forged {
+    let has_gap = |pair: &[(IndexEntry, Bytes)]| {
         let [(row, batch), (next, _)] = pair else {
             return false;
         };
@@ -118,7 +121,7 @@ fn renumbered(mut entries: Vec<(Row, Bytes)>) -> Forged {
     (entries, at.is_some())
 }
 
-fn swap(log: &Log, segment: &BaseSegment, entries: &[(Row, Bytes)]) -> Result<(), String> {
+fn swap(log: &Log, segment: &BaseSegment, entries: &[(IndexEntry, Bytes)]) -> Result<(), String> {
     let mut rewriter = log
         .rewriter(std::slice::from_ref(segment))
         .map_err(|e| e.to_string())?;

@@ -19,8 +19,8 @@ use logd::partition::Partition;
 use logd::peers::Connector;
 use logd::raft::Members;
 use logd_proto::Uuid;
-use logd_storage::vfs::{Fault, Open, SimFs, Vfs};
-use logd_storage::{Disk, DiskOptions, DiskTuning, Log, OpenError, Pump, Space};
+use logd_storage::vfs::{Fault, OpenFlags, SimFs, Vfs};
+use logd_storage::{Disk, DiskOptions, DiskTuning, Log, OpenError, Pump, SpaceStatus};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -143,7 +143,7 @@ impl Broker {
             disk_options: DiskOptions {
                 wal_file_bytes: 128 << 10,
                 wal_budget_bytes: 4 << 20,
-                placed_bytes_min: 600,
+                bypass_bytes_min: 600,
                 pump: Pump::Manual,
                 ..DiskOptions::default()
             },
@@ -294,10 +294,10 @@ impl Broker {
     pub fn roll_back_disk(&mut self, snapshot: &DiskSnapshot) {
         self.fs = SimFs::new(self.rng.next());
         self.restore_disk_size();
-        let how = Open {
+        let how = OpenFlags {
             write: true,
             create: true,
-            ..Open::default()
+            ..OpenFlags::default()
         };
         for (path, bytes) in snapshot {
             let folder = path.parent().expect("a folder");
@@ -311,7 +311,7 @@ impl Broker {
     }
 
     /// `None` without a process.
-    pub fn space(&self) -> Option<Space> {
+    pub fn space(&self) -> Option<SpaceStatus> {
         Some(self.process.as_ref()?.disk.space())
     }
 

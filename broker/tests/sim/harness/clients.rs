@@ -182,7 +182,7 @@ impl World {
         let replica = self.brokers[broker].partition(partition);
         let is_alone = replica
             .as_ref()
-            .is_none_or(|replica| replica.raft().is_alone());
+            .is_none_or(|replica| replica.raft().is_only_voter());
         let (header, is_new) = (&batch.header, appended.duplicate_of.is_none());
         let batch = Batch {
             base_offset: appended.base_offset,

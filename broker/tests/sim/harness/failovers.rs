@@ -96,7 +96,7 @@ impl World {
         };
         let mut replicas = (0..PARTITIONS).flat_map(|p| self.brokers[broker].partition(p));
         let is_promoting =
-            replicas.any(|r| r.leadership().serving && r.raft().electorates().len() > 1);
+            replicas.any(|r| r.leadership().serving && r.raft().voter_sets().len() > 1);
         let was_promoting = std::mem::replace(&mut seen.promoting[broker], is_promoting);
         let victim = if seen.record_grants(broker, &state) {
             broker
@@ -125,7 +125,7 @@ impl World {
                 let (Some(replica), Some(state)) = (replica, self.metadata_of(broker)) else {
                     return Some(format!("p{index} is not open on broker {broker}"));
                 };
-                let (voters, pairing) = (replica.raft().electorates(), replica.pairing());
+                let (voters, pairing) = (replica.raft().voter_sets(), replica.pairing());
                 let is_open = state
                     .failovers
                     .is_open(&replica.topic_id(), replica.index());

@@ -164,7 +164,7 @@ impl World {
             .filter(|replica| !replica.is_damaged() && replica.raft().may_vote())
             .count();
         if intact < voters.len().max(3)
-            || replica.outlook().leads
+            || replica.election_state().leads
             || state.moving().next().is_some()
         {
             return;

@@ -1,6 +1,6 @@
 //! The simulated file system as one process sees it.
 
-use logd_storage::vfs::{FileSystemSync, Mapped, Open, SimFs, Vfs, VfsFile};
+use logd_storage::vfs::{FileSystemSync, Mapped, OpenFlags, SimFs, Vfs, VfsFile};
 use std::any::Any;
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -42,7 +42,7 @@ impl ProcessFile {
 }
 
 impl Vfs for ProcessFs {
-    fn open(&self, path: &Path, mut how: Open) -> io::Result<Arc<dyn VfsFile>> {
+    fn open(&self, path: &Path, mut how: OpenFlags) -> io::Result<Arc<dyn VfsFile>> {
         let skips_syncs = self.skips_wal_syncs && path.parent() == Some(Path::new("/data/wal"));
         how.direct &= !skips_syncs;
         Ok(Arc::new(ProcessFile {

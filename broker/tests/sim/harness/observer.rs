@@ -210,7 +210,7 @@ fn synced(log: &Log) -> i64 {
     let Some(durable) = bounds.durable else {
         return bounds.start_offset;
     };
-    if let Some(row) = log.entry_row(durable.index) {
+    if let Some(row) = log.index_entry(durable.index) {
         return row.end_offset();
     }
     // It is no entry any more, but of what was compacted or came as files.

@@ -14,7 +14,7 @@ use logd::node::{
 use logd::peers::BrokerService;
 use logd::tasks::TaskSupervisor;
 use logd_proto::rpc::admin::Search;
-use logd_storage::{Captured, Disk, LogKey, StateSource};
+use logd_storage::{CapturedState, Disk, LogKey, StateSource};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::runtime::{Builder, Runtime};
@@ -227,7 +227,7 @@ impl Drop for Process {
 struct NoState;
 
 impl StateSource for NoState {
-    fn capture(&self) -> Option<Captured> {
+    fn capture(&self) -> Option<CapturedState> {
         None
     }
 }

@@ -33,7 +33,7 @@ impl World {
             .brokers
             .iter()
             .filter_map(|broker| broker.members(partition))
-            .max_by_key(|members| (members.named_at, members.applied))?;
+            .max_by_key(|members| (members.membership_version, members.applied))?;
         let is_healthy = |disk: &u64| {
             self.ready_broker(*disk)
                 .filter(|broker| broker.space().is_some_and(|space| space.accepting))

@@ -219,7 +219,7 @@ async fn serve_replica(
             let transaction = coordinator.lets_in(index, batch.header.producer_epoch);
             let client = ProducerConnection {
                 connection: ([127, 0, 0, 1], batch.header.producer_id as u16).into(),
-                waits_for_all: false,
+                acks_all: false,
                 retry_behavior: logd::partition::RetryBehavior::Standard,
             };
             let written = partition

@@ -65,7 +65,7 @@ impl World {
 pub struct Services {
     host: Arc<ClusterHost>,
     _runtime: Arc<Runtime>,
-    pub groups: Arc<consumer_groups::Coordinator>,
+    pub groups: Arc<consumer_groups::GroupCoordinator>,
     pub transactions: Arc<TransactionCoordinator>,
     pub share: ShareGroups,
 }
@@ -98,18 +98,18 @@ impl Services {
             topics: topics.collect(),
             deleted_epoch_max: 0,
         });
-        let mut limits = consumer_groups::Limits::default();
+        let mut limits = consumer_groups::GroupLimits::default();
         limits.consumer.session_timeout_ms =
             crate::workloads::group_members::SESSION_TIMEOUT_MS as i64;
         limits.consumer.assignment_interval_ms = 100;
-        let settings = consumer_groups::Settings {
+        let settings = consumer_groups::GroupCoordinatorSettings {
             catalog: Arc::new(move || topics.clone()),
             limits: Arc::new(move |_| limits),
             clock: clock.clone(),
             wall_clock: clock.clone(),
             ..Default::default()
         };
-        let groups = consumer_groups::Coordinator::register(&runtime, settings);
+        let groups = consumer_groups::GroupCoordinator::register(&runtime, settings);
         let groups = Arc::new(groups.expect("a new runtime"));
         let share_host = Arc::new(SimShareHost {
             catalog: catalog.clone(),

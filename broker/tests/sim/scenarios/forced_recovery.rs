@@ -73,7 +73,7 @@ fn has_two_leaders(world: &World, partition: u32) -> bool {
             .partition(partition)
             .filter(|replica| replica.leadership().serving)
     };
-    leader(SURVIVOR).is_some_and(|replica| replica.raft().is_alone())
+    leader(SURVIVOR).is_some_and(|replica| replica.raft().is_only_voter())
         && leader(1)
             .or(leader(2))
             .is_some_and(|replica| replica.leadership().term < SURVIVOR_TERM)
@@ -85,7 +85,7 @@ fn keeps_two_leaders(world: &mut World) -> bool {
     (0..30).all(|_| {
         for broker in &world.brokers {
             for replica in (0..PARTITIONS).flat_map(|partition| broker.partition(partition)) {
-                drop(broker.spawn(|_| async move { replica.raft().hail().await }));
+                drop(broker.spawn(|_| async move { replica.raft().send_heartbeats().await }));
             }
         }
         world.advance(500).is_ok()

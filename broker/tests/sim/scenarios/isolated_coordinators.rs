@@ -5,7 +5,8 @@ use crate::harness::requests::{Request, Response};
 use crate::harness::services::{Catalog, ServiceCall, Services};
 use crate::harness::world::World;
 use logd::consumer_groups::{
-    Commit, Event, Join, JoinReply, OFFSETS_TOPIC, OffsetToCommit, Protocol, Refusal, Wanted,
+    ClassicJoinRequest, CommitRequest, Event, GroupError, JoinReply, OFFSETS_TOPIC,
+    OffsetSelection, OffsetToCommit, Protocol,
 };
 use logd::transactions::{
     AddPartitions, EndTransaction, InitProducer, TRANSACTIONS_TOPIC, TxnError,
@@ -90,8 +91,8 @@ impl Cluster {
     }
 }
 
-async fn commit(broker: Arc<Services>, offset: i64) -> Result<(), Refusal> {
-    let commit = Commit {
+async fn commit(broker: Arc<Services>, offset: i64) -> Result<(), GroupError> {
+    let commit = CommitRequest {
         member_id: "".into(),
         generation: -1,
         instance_id: None,
@@ -110,15 +111,15 @@ async fn commit(broker: Arc<Services>, offset: i64) -> Result<(), Refusal> {
     broker.groups.submit("g", event).await?.wait().await??[0]
 }
 
-async fn committed(broker: Arc<Services>) -> Result<Option<i64>, Refusal> {
-    let event = |ticket| Event::FetchOffsets(ticket, Wanted::All, None);
+async fn committed(broker: Arc<Services>) -> Result<Option<i64>, GroupError> {
+    let event = |ticket| Event::FetchOffsets(ticket, OffsetSelection::All, None);
     let mut fetched = broker.groups.submit("g", event).await?.wait().await??;
     Ok(fetched.offsets.pop().and_then(|row| Some(row.2?.offset)))
 }
 
 /// Whether the new member got a seat.
-async fn join(broker: Arc<Services>) -> Result<bool, Refusal> {
-    let join = Join {
+async fn join(broker: Arc<Services>) -> Result<bool, GroupError> {
+    let join = ClassicJoinRequest {
         member_id: "".into(),
         fresh_member_id: broker.groups.fresh_member_id("member"),
         instance_id: None,
@@ -131,8 +132,8 @@ async fn join(broker: Arc<Services>) -> Result<bool, Refusal> {
             name: "range".into(),
             metadata: bytes::Bytes::new(),
         }],
-        takes_member_id: false,
-        takes_skip: false,
+        supports_member_id_required: false,
+        supports_skip_assignment: false,
         reason: None,
     };
     let event = |ticket| Event::Join(ticket, join);
@@ -156,7 +157,7 @@ fn a_group_coordinator_releases_its_requests_and_their_commits_overtake_no_later
     cluster.advance(100);
     let queued = cluster.send(old, |broker| commit(broker, 3));
     cluster.advance(RELEASE_MS - 100);
-    let redirected = Refusal::NotCoordinator;
+    let redirected = GroupError::NotCoordinator;
     assert_eq!(cluster.response(&joining), Some(Err(redirected)));
     assert_eq!(cluster.response(&in_flight), Some(Err(redirected)));
     assert_eq!(cluster.response(&queued), Some(Err(redirected)));

@@ -91,7 +91,7 @@ fn a_leader_deposed_by_a_higher_term_is_replaced_within_a_second() {
         let process = world.brokers[0].process.as_ref().expect("a running broker");
         process
             .runtime
-            .spawn(async move { replica.raft().take_over().await });
+            .spawn(async move { replica.raft().campaign().await });
         advance(&mut world, 500);
         world.net.heal();
         let mut leaderless_ms = 0;

@@ -92,7 +92,7 @@ fn a_vote_request_that_a_fence_overtakes_elects_nobody() {
     let replica = |broker: usize| world.brokers[broker].partition(0).expect("a replica");
     let follower = usize::from(replica(0).leadership().serving);
     let replica = replica(follower);
-    let (term, index) = replica.outlook().last;
+    let (term, index) = replica.election_state().last;
     let request = rpc::VoteRequest {
         vote: Some(rpc::Vote {
             term: term + 2,
@@ -108,7 +108,7 @@ fn a_vote_request_that_a_fence_overtakes_elects_nobody() {
         .member()
         .expect("a member")
         .links
-        .exchange
+        .router
         .clone();
     let answer = process.runtime.spawn(async move {
         let overtaken = exchange.deliver(GroupMessage {
@@ -134,7 +134,7 @@ fn a_promotion_completes_after_its_leader_restarts_in_joint_consensus() {
     let mut world = idle_pair();
     let voter_sets = |world: &World, broker: usize| {
         let replica = world.brokers[broker].partition(0);
-        replica.map_or_else(Vec::new, |replica| replica.raft().electorates())
+        replica.map_or_else(Vec::new, |replica| replica.raft().voter_sets())
     };
     world.brokers[1].paused_until = u64::MAX;
     wait(&mut world, |world| {

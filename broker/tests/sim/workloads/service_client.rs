@@ -6,7 +6,8 @@ use crate::harness::services::{ServiceCall, Services};
 use crate::harness::world::World;
 use logd::consumer_groups::consumer::{ConsumerHeartbeat, HeartbeatResponse};
 use logd::consumer_groups::{
-    Commit, Event, OFFSETS_TOPIC, OffsetToCommit, Refusal, Staged, Wanted,
+    CommitRequest, Event, GroupError, OFFSETS_TOPIC, OffsetSelection, OffsetToCommit,
+    TransactionalCommit,
 };
 use logd::coordinators::Producer;
 use logd::partition::{
@@ -161,7 +162,7 @@ impl ServiceClient<'_> {
         let verify = self.verification(producer, self.topic.clone(), index);
         let client = partition::ProducerConnection {
             connection: ([127, 0, 0, 1], self.number as u16).into(),
-            waits_for_all: false,
+            acks_all: false,
             retry_behavior: partition::RetryBehavior::Standard,
         };
         self.call(("Produce", index), move |broker| async move {
@@ -197,7 +198,7 @@ impl ServiceClient<'_> {
         .await
     }
 
-    fn offset_commit(&self, offset: i64, metadata: Name) -> Commit {
+    fn offset_commit(&self, offset: i64, metadata: Name) -> CommitRequest {
         let offset = OffsetToCommit {
             topic: self.topic.clone(),
             topic_id: [0; 16],
@@ -206,7 +207,7 @@ impl ServiceClient<'_> {
             leader_epoch: -1,
             metadata,
         };
-        Commit {
+        CommitRequest {
             member_id: "".into(),
             generation: -1,
             instance_id: None,
@@ -231,13 +232,13 @@ impl ServiceClient<'_> {
         &mut self,
         group: &'static str,
         request: ConsumerHeartbeat,
-    ) -> Result<HeartbeatResponse, Refusal> {
+    ) -> Result<HeartbeatResponse, GroupError> {
         self.call(("ConsumerGroupHeartbeat", 0), move |broker| async move {
             let submitted = broker.groups.submit(group, |ticket| {
                 Event::ConsumerHeartbeat(ticket, Box::new(request))
             });
             let response = submitted.await.ok()?.wait().await.ok();
-            response.filter(|response| *response != Err(Refusal::NotAvailable))
+            response.filter(|response| *response != Err(GroupError::NotAvailable))
         })
         .await
     }
@@ -265,17 +266,17 @@ impl ServiceClient<'_> {
                 ) => return None,
                 Err(_) => return Some(false),
             };
-            let submitted = broker.groups.stage(
+            let submitted = broker.groups.commit_transactional(
                 &group,
-                Staged {
+                TransactionalCommit {
                     commit,
                     producer,
-                    round,
+                    transaction_number: round,
                     epoch,
                 },
             );
             match submitted.await.ok()?.wait().await.ok()? {
-                Err(Refusal::TransactionOver) => Some(false),
+                Err(GroupError::TransactionOver) => Some(false),
                 verdicts => Some(verdicts.ok()?[0].is_ok()),
             }
         })
@@ -287,7 +288,7 @@ impl ServiceClient<'_> {
         let group = self.group.clone();
         self.call(("OffsetFetch", 0), |broker| async move {
             let submitted = broker.groups.submit(&group, |ticket| {
-                Event::FetchOffsets(ticket, Wanted::All, None)
+                Event::FetchOffsets(ticket, OffsetSelection::All, None)
             });
             let mut fetched = submitted.await.ok()?.wait().await.ok()?.ok()?;
             let committed = fetched

@@ -74,7 +74,7 @@ pub fn configure(rng: &mut Rng, broker: &mut Broker) {
     disk.wal_file_bytes = 1 << rng.range(16..20);
     disk.wal_budget_bytes = disk.wal_file_bytes << rng.range(1..7);
     disk.tail_budget_bytes = 1 << rng.range(14..22);
-    disk.placed_bytes_min = 1 << rng.range(9..17);
+    disk.bypass_bytes_min = 1 << rng.range(9..17);
     disk.open_segments_max = rng.pick(&[4, 8, 1_000]);
     broker.copier_delay_ms = rng.pick(&[0, 50, 500, 2_000]);
     broker.inline_bytes_max = rng.pick(&[2_000, usize::MAX, usize::MAX]);

@@ -4,7 +4,7 @@ use logd_base::config::topic::TopicConfig;
 use logd_proto::rpc::backup::UploadMode;
 use logd_replication::partition::{LogOffsets, Manifest, RangeSummary};
 use logd_storage::SegmentInfo;
-use logd_storage::retention::{Policy, expired};
+use logd_storage::retention::{RetentionPolicy, expired};
 use std::sync::Arc;
 
 /// Everything outside the partition on which a round depends.
@@ -138,7 +138,7 @@ impl TierState {
 pub fn expired_objects(
     objects: impl IntoIterator<Item = RangeSummary>,
     mut total_bytes: u64,
-    policy: Policy,
+    policy: RetentionPolicy,
     now_ms: i64,
 ) -> Option<i64> {
     let expired = objects.into_iter().take_while(|object| {
@@ -155,7 +155,7 @@ pub fn expired_objects(
 pub fn evictable_segments(
     mut segments: Vec<SegmentInfo>,
     state: &TierState,
-    policy: Policy,
+    policy: RetentionPolicy,
     now_ms: i64,
 ) -> Vec<SegmentInfo> {
     segments.retain(|segment| segment.next_offset > state.local_start && segment.bytes > 0);

@@ -89,7 +89,7 @@ async fn a_segment_with_a_future_timestamp_ages_from_its_upload() {
     let mut batch = BatchBuilder::new();
     batch.push(i64::MAX, None, None, &[]).unwrap();
     let future = Proposal::data(batch.build().unwrap(), 1, i64::MAX);
-    partition.raft().propose_seldom(future).await.unwrap();
+    partition.raft().propose_and_wait(future).await.unwrap();
     for now_ms in [1_000, 1_500] {
         archiver.round(&at(now_ms)).await.unwrap();
         assert!(partition.tier().local_start() < 2);
@@ -115,7 +115,7 @@ async fn an_object_that_spans_the_local_start_is_repaired_from_both_tiers() {
             batch.push(5, None, Some(&vec![0; 600_000]), &[]).unwrap();
             partition
                 .raft()
-                .propose_seldom(Proposal::data(batch.build().unwrap(), 1, 5))
+                .propose_and_wait(Proposal::data(batch.build().unwrap(), 1, 5))
                 .await
                 .unwrap();
         }

@@ -14,8 +14,8 @@ use logd_base::access::{CONSUMED, PRODUCED, Principal};
 use logd_base::metrics;
 use logd_base::tls::Stream;
 use logd_network::{
-    ConnectionLimitError, ConnectionTimeouts, Deadlines, Inbox, IoState, MemoryPermit, Protocol,
-    ReadProgress, TimeoutKind, log_closed,
+    ConnectionDeadlines, ConnectionLimitError, ConnectionTimeouts, FrameReader, IoState,
+    MemoryPermit, Protocol, ReadProgress, TimeoutKind, log_closed,
 };
 use logd_proto::frame::{FrameError, SIZE_BYTES};
 use logd_proto::zookeeper::{ConnectRequest, Request, opcode};
@@ -153,8 +153,8 @@ async fn serve(port: &Port, socket: TcpStream, peer: SocketAddr) {
     let mut reader = Reader {
         port,
         socket: read_half,
-        inbox: Inbox::default(),
-        deadlines: Deadlines::new(timeouts, Instant::now()),
+        inbox: FrameReader::default(),
+        deadlines: ConnectionDeadlines::new(timeouts, Instant::now()),
         login,
         has_session: false,
     };
@@ -247,8 +247,8 @@ impl Accounting<'_> {
 struct Reader<'a> {
     port: &'a Port,
     socket: ReadHalf<Stream>,
-    inbox: Inbox,
-    deadlines: Deadlines,
+    inbox: FrameReader,
+    deadlines: ConnectionDeadlines,
     login: ClientLogin,
     /// From the handshake on, stricter settings can revoke the connection.
     has_session: bool,
@@ -258,24 +258,24 @@ impl Reader<'_> {
     /// Reads at least one byte.
     async fn fill(&mut self) -> Result<(), CloseReason> {
         let io_state = IoState {
-            arriving: !self.inbox.is_empty(),
+            is_receiving: !self.inbox.is_empty(),
             waiting: true,
-            unread: false,
+            has_unread_responses: false,
         };
         self.deadlines.set_timeouts(timeouts(self.port));
         loop {
-            let deadline = self.deadlines.next(io_state);
+            let deadline = self.deadlines.next_deadline(io_state);
             let read = tokio::select! {
                 biased;
                 () = self.login.revoked(), if self.has_session => return Err(CloseReason::Login),
                 read = self.inbox.fill(&mut self.socket, &self.port.parts.limits) => Some(read?),
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => None,
             };
-            self.deadlines.excuse(self.inbox.take_waited());
+            self.deadlines.exclude_pause(self.inbox.take_waited());
             match read {
                 Some(0) => return Err(CloseReason::ByClient),
                 Some(bytes) => {
-                    self.deadlines.arrived(Instant::now(), bytes);
+                    self.deadlines.on_bytes_received(Instant::now(), bytes);
                     return Ok(());
                 }
                 None => {
@@ -305,7 +305,7 @@ impl Reader<'_> {
         let frame = self.inbox.next_frame(limit)?;
         if frame.is_some() {
             self.deadlines
-                .request(Instant::now(), self.inbox.buffered().len());
+                .on_request(Instant::now(), self.inbox.buffered().len());
         }
         Ok(frame)
     }
@@ -386,7 +386,7 @@ impl Reader<'_> {
                 never = released => return never,
             }
             accounting.throttle(PRODUCED, bytes).await;
-            self.deadlines.excuse(arrival.elapsed());
+            self.deadlines.exclude_pause(arrival.elapsed());
         }
     }
 
@@ -467,11 +467,11 @@ impl Writer<'_> {
     async fn write(&mut self, mut bytes: Bytes) -> Result<(), CloseReason> {
         let (stall_timeout, mut progress) = (timeouts(self.port).stalled, Instant::now());
         while bytes.has_remaining() {
-            self.reading.waits(Instant::now(), bytes.len());
+            self.reading.set_unread(Instant::now(), bytes.len());
             let deadline = progress + stall_timeout;
             let wakeup = self
                 .reading
-                .next()
+                .next_deadline()
                 .map_or(deadline, |next| next.min(deadline));
             tokio::select! {
                 biased;
@@ -479,7 +479,7 @@ impl Writer<'_> {
                 written = self.socket.write_buf(&mut bytes) => {
                     match written? {
                         0 => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
-                        written => self.reading.took(written),
+                        written => self.reading.on_read(written),
                     }
                     progress = Instant::now();
                 }
@@ -488,7 +488,7 @@ impl Writer<'_> {
                 },
             }
         }
-        self.reading.waits(progress, 0);
+        self.reading.set_unread(progress, 0);
         let flushed = timeout(stall_timeout, self.socket.flush()).await;
         Ok(flushed.map_err(|_| TimeoutKind::Unread)??)
     }

@@ -100,7 +100,7 @@ impl Authenticator {
             }
         };
         let admission = self.handshaker.admission.clone();
-        let (principal, proof) = match client.certified {
+        let (principal, proof) = match client.certificate_principal {
             Some(principal) => {
                 let subject = subject(client.stream.certificate()?)?.name;
                 (principal, Proof::Certificate { subject })

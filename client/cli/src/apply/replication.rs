@@ -6,7 +6,7 @@ use logd_client_tools::resources::{Action, Change, Resources, Summary};
 use logd_proto::rpc::admin as api;
 use tonic::Code;
 
-use crate::operator::{Operator, Refused};
+use crate::operator::{OperatorClient, RpcError};
 
 pub(super) struct FactorChange {
     line: usize,
@@ -60,7 +60,7 @@ impl FactorChange {
     /// false if it is already in progress.
     pub async fn validate(
         &mut self,
-        operator: &mut Operator,
+        operator: &mut OperatorClient,
         earlier: &[Change],
     ) -> Result<bool, Failure> {
         let planned = self.request(operator, true).await;
@@ -94,7 +94,7 @@ impl FactorChange {
     }
 
     /// Starts the reassignments.
-    pub async fn execute(&self, operator: &mut Operator) -> Result<(), Failure> {
+    pub async fn execute(&self, operator: &mut OperatorClient) -> Result<(), Failure> {
         let moves = self.request(operator, false).await?;
         match moves.iter().find(|m| !m.refused.is_empty()) {
             Some(m) => Err(self.failure(&format!("partition {}: {}", m.partition, m.refused))),
@@ -104,16 +104,16 @@ impl FactorChange {
 
     async fn request(
         &self,
-        operator: &mut Operator,
+        operator: &mut OperatorClient,
         dry_run: bool,
-    ) -> Result<Vec<api::PlannedMove>, Refused> {
+    ) -> Result<Vec<api::PlannedMove>, RpcError> {
         let request = api::AlterReplicationFactorRequest {
             topic: self.topic.clone(),
             replication_factor: self.to,
             dry_run,
         };
         let subject = self.subject();
-        let response = operator.ask(&subject, |mut client| async move {
+        let response = operator.call_admin(&subject, |mut client| async move {
             client.alter_replication_factor(request).await
         });
         Ok(response.await?.moves)

@@ -18,7 +18,7 @@ use crate::schema::file::Reference;
 const STEM_BYTES_MAX: usize = 200;
 
 /// A subject and a version.
-type Key = (String, i32);
+type SubjectVersion = (String, i32);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,7 +34,7 @@ struct StoredVersion {
 }
 
 impl StoredVersion {
-    fn referenced(&self) -> impl Iterator<Item = Key> {
+    fn referenced(&self) -> impl Iterator<Item = SubjectVersion> {
         self.references
             .iter()
             .flatten()
@@ -123,7 +123,7 @@ pub(super) async fn export(
 async fn fetch_all(
     client: &RegistryClient,
     warnings: &mut Vec<String>,
-) -> Result<BTreeMap<Key, StoredVersion>, Failure> {
+) -> Result<BTreeMap<SubjectVersion, StoredVersion>, Failure> {
     let subjects: Vec<String> = client.get("/subjects").await?.json()?;
     let (mut versions, mut hidden) = (BTreeMap::new(), BTreeSet::new());
     let mut pending =
@@ -163,7 +163,7 @@ async fn fetch_all(
 }
 
 /// Each version follows those that it refers to, and the earlier ones of its subject.
-fn dependency_order(versions: &BTreeMap<Key, StoredVersion>) -> Vec<&Key> {
+fn dependency_order(versions: &BTreeMap<SubjectVersion, StoredVersion>) -> Vec<&SubjectVersion> {
     let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
     let mut pending = Vec::from_iter(versions.keys().rev().map(|key| (key, false)));
     while let Some((key, is_expanded)) = pending.pop() {

@@ -34,7 +34,7 @@ pub(super) enum SubjectChange {
 
 /// The schema version that a reference points to.
 #[derive(Clone, Copy, PartialEq)]
-enum Target {
+enum ReferenceTarget {
     Version(u32),
     /// The index of an entry.
     Entry(usize),
@@ -43,7 +43,7 @@ enum Target {
 /// The schema version of an entry that names a file.
 struct DeclaredVersion {
     file: SchemaFile,
-    targets: Vec<Target>,
+    targets: Vec<ReferenceTarget>,
     /// The schema together with everything that it references.
     resolved: Schema,
     /// `None` until the version is registered.
@@ -88,7 +88,7 @@ pub(super) fn load_files(
             .map(|file| SchemaFile::load(&directory.join(file), schema_type));
         match loaded.transpose() {
             Ok(file) => files.push(file),
-            Err(Failure::Told { message, hint, .. }) => problems.push(Problem {
+            Err(Failure::Reported { message, hint, .. }) => problems.push(Problem {
                 line: *line,
                 message: message + &hint.map(|hint| format!("; {hint}")).unwrap_or_default(),
             }),
@@ -320,7 +320,7 @@ impl<'a> SubjectPlanner<'a> {
                         .versions
                         .get(&entry)
                         .ok_or_else(|| problem("is rejected above"))?;
-                    (Target::Entry(entry), declared.resolved.clone())
+                    (ReferenceTarget::Entry(entry), declared.resolved.clone())
                 }
                 None => {
                     let live = self.client.versions(&reference.subject, false).await?;
@@ -331,7 +331,7 @@ impl<'a> SubjectPlanner<'a> {
                     let number = number
                         .ok_or_else(|| problem("is neither in the registry nor declared above"))?;
                     (
-                        Target::Version(number),
+                        ReferenceTarget::Version(number),
                         self.registry
                             .subject(&reference.subject, Some(number))
                             .await?,
@@ -377,8 +377,8 @@ impl<'a> SubjectPlanner<'a> {
             .zip(&declared.targets);
         let references = pairs.map(|(reference, target)| {
             let number = match target {
-                Target::Version(number) => *number,
-                Target::Entry(entry) => self.versions.get(entry)?.number?,
+                ReferenceTarget::Version(number) => *number,
+                ReferenceTarget::Entry(entry) => self.versions.get(entry)?.number?,
             };
             Some(Reference {
                 name: reference.name.clone(),
@@ -438,8 +438,12 @@ impl<'a> SubjectPlanner<'a> {
         level: &str,
     ) -> Result<bool, PlanError> {
         let subject = &self.entries[index].value.name;
-        let mut earlier = Vec::from_iter(live.iter().copied().map(Target::Version));
-        earlier.extend(self.pending_before(index).into_iter().map(Target::Entry));
+        let mut earlier = Vec::from_iter(live.iter().copied().map(ReferenceTarget::Version));
+        earlier.extend(
+            self.pending_before(index)
+                .into_iter()
+                .map(ReferenceTarget::Entry),
+        );
         let compared = match level {
             "NONE" => 0,
             _ if level.ends_with("_TRANSITIVE") => earlier.len(),
@@ -447,11 +451,11 @@ impl<'a> SubjectPlanner<'a> {
         };
         for target in earlier.iter().rev().take(compared) {
             let (name, old) = match *target {
-                Target::Version(number) => (
+                ReferenceTarget::Version(number) => (
                     format!("version {number}"),
                     self.registry.subject(subject, Some(number)).await?,
                 ),
-                Target::Entry(entry) => (
+                ReferenceTarget::Entry(entry) => (
                     format!("the entry at line {}", self.entries[entry].line),
                     self.versions[&entry].resolved.clone(),
                 ),

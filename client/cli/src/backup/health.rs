@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::partition::{RemotePartition, lag};
 use super::{fetch_status, total};
-use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, Refused, STATUS_UNKNOWN};
+use crate::operator::{OPTIONAL_STATUS_TIMEOUT, OperatorClient, RpcError, STATUS_UNKNOWN};
 
 /// Sizes and lag cover the uploaded partitions whose leaders responded.
 #[derive(Clone, Debug, Default, Eq, Serialize)]
@@ -48,12 +48,12 @@ impl From<api::StatusResponse> for RemoteHealth {
 
 impl RemoteHealth {
     /// `None` if the broker has no bucket or denies the request.
-    pub async fn fetch(operator: &mut Operator) -> Option<Self> {
+    pub async fn fetch(operator: &mut OperatorClient) -> Option<Self> {
         Self::from_request(fetch_status(operator, None)).await
     }
 
     async fn from_request(
-        request: impl Future<Output = Result<api::StatusResponse, Refused>>,
+        request: impl Future<Output = Result<api::StatusResponse, RpcError>>,
     ) -> Option<Self> {
         match tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, request).await {
             Ok(response) => response.ok().map(Self::from),

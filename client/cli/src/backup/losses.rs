@@ -6,15 +6,15 @@ use logctl_common::output::{escaped, json_fields};
 use logd_proto::rpc::backup as api;
 
 use super::{Scope, abridged};
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 pub(super) async fn skip_damaged(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     scope: Scope,
 ) -> Result<Exit, Failure> {
     let topic = scope.topic.unwrap_or_default();
-    let response = operator.ask_backup("backup skip-damaged", None, |mut client| async move {
+    let response = operator.call_backup("backup skip-damaged", None, |mut client| async move {
         client.skip_damaged(api::SkipDamagedRequest { topic }).await
     });
     let response = response.await?;
@@ -28,11 +28,11 @@ pub(super) async fn skip_damaged(
 
 pub(super) async fn acknowledge(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     scope: Scope,
 ) -> Result<Exit, Failure> {
     let topic = scope.topic.unwrap_or_default();
-    let response = operator.ask_backup("backup acknowledge", None, |mut client| async move {
+    let response = operator.call_backup("backup acknowledge", None, |mut client| async move {
         client
             .acknowledge_losses(api::AcknowledgeLossesRequest { topic })
             .await

@@ -17,7 +17,9 @@ use logctl_common::failure::{Exit, Failure};
 use logd_client_tools::inspect::times;
 use logd_proto::rpc::backup as api;
 
-use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, Refused, Rpc, retry_unavailable};
+use crate::operator::{
+    OPTIONAL_STATUS_TIMEOUT, OperatorClient, RpcError, RpcOptions, retry_unavailable,
+};
 
 /// Uploads and restores may copy terabytes.
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -56,8 +58,8 @@ pub struct Scope {
     topic: Option<String>,
 }
 
-pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let operator = &mut Operator::new(context, rpc);
+pub async fn run(context: &Context, rpc: RpcOptions, action: Action) -> Result<Exit, Failure> {
+    let operator = &mut OperatorClient::new(context, rpc);
     match action {
         Action::Status(scope) => status::run(context, operator, scope.topic.as_deref()).await,
         Action::Now(scope) => now::run(context, operator, scope.topic.as_deref()).await,
@@ -76,10 +78,10 @@ fn status_request(topic: Option<&str>) -> api::StatusRequest {
 }
 
 async fn fetch_status(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
-) -> Result<api::StatusResponse, Refused> {
-    let response = operator.ask_backup("backup status", None, |mut client| async move {
+) -> Result<api::StatusResponse, RpcError> {
+    let response = operator.call_backup("backup status", None, |mut client| async move {
         client.status(status_request(topic)).await
     });
     response.await
@@ -87,7 +89,7 @@ async fn fetch_status(
 
 /// `None` if the broker has no bucket, denies the request or does not respond.
 pub async fn optional_status(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
 ) -> Option<api::StatusResponse> {
     let response = tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, fetch_status(operator, topic));
@@ -102,7 +104,7 @@ fn not_uploaded(topic: &str) -> Failure {
 fn upload_time(milliseconds: i64) -> String {
     match milliseconds {
         0 => "never".to_owned(),
-        _ => times::shown_in_seconds(milliseconds),
+        _ => times::format_local_seconds(milliseconds),
     }
 }
 

@@ -11,15 +11,15 @@ use logd_proto::completeness::backup::{ProblemKind, UploadState};
 use super::partition::RemotePartition;
 use super::status::BackupStatus;
 use super::{COPY_TIMEOUT, fetch_status, not_uploaded, retry_unavailable, status_request};
-use crate::operator::{Operator, Refused};
+use crate::operator::{OperatorClient, RpcError};
 use crate::retry::STALL_TIMEOUT;
-use crate::watch::{Step, until_over};
+use crate::watch::{PollStatus, poll_until_done};
 
 /// A new leader does not know of the request, so it is repeated.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]
-struct Target {
+struct UploadTarget {
     log_start: i64,
     high_watermark: i64,
 }
@@ -27,7 +27,7 @@ struct Target {
 /// What must reach the bucket. Each target is `None` until its leader has responded.
 #[derive(Default)]
 struct PendingUploads {
-    partitions: HashMap<String, Option<Target>>,
+    partitions: HashMap<String, Option<UploadTarget>>,
     metadata_index: Option<u64>,
     is_metadata_uploaded: bool,
     /// The bucket error in the response to the last upload request.
@@ -55,7 +55,7 @@ impl PendingUploads {
                 continue;
             };
             if p.leader.is_some() {
-                let target = target.get_or_insert(Target {
+                let target = target.get_or_insert(UploadTarget {
                     log_start: p.log_start,
                     high_watermark: p.high_watermark,
                 });
@@ -107,7 +107,7 @@ impl PendingUploads {
         })
     }
 
-    fn update(&mut self, status: &BackupStatus, now: Instant) -> Result<Step<()>, Failure> {
+    fn update(&mut self, status: &BackupStatus, now: Instant) -> Result<PollStatus<()>, Failure> {
         let missing = self.update_partitions(&status.partitions);
         if let Some(metadata) = &status.response.metadata {
             let target = *self.metadata_index.get_or_insert(metadata.index);
@@ -117,7 +117,7 @@ impl PendingUploads {
         }
         let partitions = count(self.partitions.len() as u64, "partition");
         let pending = match (self.partitions.is_empty(), self.is_metadata_uploaded) {
-            (true, true) => return Ok(Step::Over(())),
+            (true, true) => return Ok(PollStatus::Done(())),
             (true, false) => "the metadata".to_owned(),
             (false, true) => partitions,
             (false, false) => format!("{partitions} and the metadata"),
@@ -132,12 +132,12 @@ impl PendingUploads {
             let reason = open
                 .map(|open| format!("; {}", escaped(&open)))
                 .unwrap_or_default();
-            return Ok(Step::Going(format!("uploading {pending}{reason}")));
+            return Ok(PollStatus::Pending(format!("uploading {pending}{reason}")));
         };
         self.failing.take_if(|(_, before)| missing != *before);
         let (since, _) = *self.failing.get_or_insert((now, missing));
         if now.duration_since(since) < STALL_TIMEOUT {
-            return Ok(Step::Going(format!("uploading {pending}; {error}")));
+            return Ok(PollStatus::Pending(format!("uploading {pending}; {error}")));
         }
         Err(
             Failure::new(Exit::Failed, format!("cannot upload {pending}: {error}"))
@@ -147,10 +147,10 @@ impl PendingUploads {
 }
 
 async fn request_upload(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
-) -> Result<BackupStatus, Refused> {
-    let response = operator.ask_backup("backup", None, |mut client| async move {
+) -> Result<BackupStatus, RpcError> {
+    let response = operator.call_backup("backup", None, |mut client| async move {
         client.upload(status_request(topic)).await
     });
     Ok(BackupStatus::new(response.await?, topic))
@@ -158,7 +158,7 @@ async fn request_upload(
 
 pub(super) async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
 ) -> Result<Exit, Failure> {
     let status = upload(context, operator, topic).await?;
@@ -174,10 +174,10 @@ pub(super) async fn run(
 
 pub(super) async fn upload(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
 ) -> Result<BackupStatus, Failure> {
-    operator.watching();
+    operator.use_poll_timeout();
     let mut status = request_upload(operator, topic).await?;
     let mut requested = Instant::now();
     let mut pending = PendingUploads::new(&status);
@@ -203,7 +203,7 @@ pub(super) async fn upload(
         status = response.map_err(retry_unavailable)?;
         pending.update(&status, Instant::now())
     };
-    until_over(
+    poll_until_done(
         context.out,
         "backup",
         context.timeout_or(COPY_TIMEOUT),
@@ -245,8 +245,12 @@ mod tests {
     #[test]
     fn the_target_is_the_first_offset_that_a_leader_reports() {
         let mut pending = PendingUploads::new(&status(None, 0, 0, ""));
-        let mut is_over =
-            |status| matches!(pending.update(&status, Instant::now()), Ok(Step::Over(())));
+        let mut is_over = |status| {
+            matches!(
+                pending.update(&status, Instant::now()),
+                Ok(PollStatus::Done(()))
+            )
+        };
         assert!(!is_over(status(None, 0, 0, "")));
         assert!(!is_over(status(Some(1), 0, 10, "")));
         assert!(!is_over(status(Some(2), 9, 9, "")));
@@ -266,7 +270,7 @@ mod tests {
         ] {
             let step = PendingUploads::new(&status).update(&status, Instant::now());
             assert!(
-                matches!(step, Ok(Step::Going(why)) if why.contains(cause)),
+                matches!(step, Ok(PollStatus::Pending(why)) if why.contains(cause)),
                 "{cause}"
             );
         }
@@ -278,7 +282,10 @@ mod tests {
         open.partitions[0].0.high_watermark = 11;
         let mut pending = PendingUploads::new(&open);
         for now in [start, start + STALL_TIMEOUT * 10] {
-            assert!(matches!(pending.update(&open, now), Ok(Step::Going(_))));
+            assert!(matches!(
+                pending.update(&open, now),
+                Ok(PollStatus::Pending(_))
+            ));
         }
     }
 
@@ -286,7 +293,7 @@ mod tests {
     fn a_denied_deletion_does_not_fail_the_backup() {
         let status = status(Some(1), 10, 10, "deleting unused objects: denied");
         let step = PendingUploads::new(&status).update(&status, Instant::now());
-        assert!(matches!(step, Ok(Step::Over(()))));
+        assert!(matches!(step, Ok(PollStatus::Done(()))));
     }
 
     #[test]
@@ -297,7 +304,7 @@ mod tests {
         pending.update(&failing(5), start + STALL_TIMEOUT).unwrap();
         let ended = pending.update(&failing(5), start + STALL_TIMEOUT * 2);
         assert!(
-            matches!(ended, Err(Failure::Told { message, .. }) if message.ends_with(r"denied\n"))
+            matches!(ended, Err(Failure::Reported { message, .. }) if message.ends_with(r"denied\n"))
         );
     }
 }

@@ -4,13 +4,13 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use indicatif::HumanBytes;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, count, escaped, json_fields, or_dash};
+use logctl_common::output::{Printable, Table, count, escaped, json_fields, or_dash};
 use logd_client_tools::inspect::times;
 use logd_proto::rpc::backup as api;
 use serde::{Serialize, Serializer};
 
 use super::BUCKET_TIMEOUT;
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -44,13 +44,13 @@ impl Serialize for RestorePoints {
     }
 }
 
-impl Shown for RestorePoints {
+impl Printable for RestorePoints {
     fn table(&self) -> String {
         let mut table = Table::new(&["TIME", ">PARTITION", ">START", ">END", ">SIZE"]);
         for point in &self.0.points {
             let has_offsets = point.partition.is_some() && point.error.is_empty();
             table.row([
-                times::shown(point.time_ms),
+                times::format_local(point.time_ms),
                 or_dash(point.partition),
                 or_dash(has_offsets.then_some(point.start_offset)),
                 or_dash(has_offsets.then_some(point.end_offset)),
@@ -63,7 +63,7 @@ impl Shown for RestorePoints {
 
 pub(super) async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: Options,
 ) -> Result<Exit, Failure> {
     let request = api::ListRestorePointsRequest {
@@ -73,7 +73,7 @@ pub(super) async fn run(
         limit: options.limit,
     };
     let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
-    let response = operator.ask_backup("backup points", timeout, |mut client| async move {
+    let response = operator.call_backup("backup points", timeout, |mut client| async move {
         client.list_restore_points(request).await
     });
     let points = RestorePoints(response.await?);

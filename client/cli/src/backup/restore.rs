@@ -6,7 +6,7 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use indicatif::HumanBytes;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, count, escaped, json_fields};
+use logctl_common::output::{Printable, Table, count, escaped, json_fields};
 use logd_client_tools::inspect::times;
 use logd_proto::rpc::backup as api;
 use serde::{Serialize, Serializer};
@@ -14,9 +14,9 @@ use tonic::Code;
 
 use super::{BUCKET_TIMEOUT, COPY_TIMEOUT, fetch_status, retry_unavailable, total, upload_time};
 use crate::interrupt::Interruptible;
-use crate::operator::{Operator, Refused, Rpc};
+use crate::operator::{OperatorClient, RpcError, RpcOptions};
 use crate::retry::StepRetry;
-use crate::watch::{Step, until_over};
+use crate::watch::{PollStatus, poll_until_done};
 
 #[derive(Debug, Args)]
 struct Options {
@@ -62,7 +62,7 @@ pub struct TopicOptions {
     #[command(flatten)]
     options: Options,
     #[command(flatten)]
-    rpc: Rpc,
+    rpc: RpcOptions,
 }
 
 #[derive(Debug, Args)]
@@ -93,7 +93,7 @@ impl Serialize for RestorePlan {
     }
 }
 
-impl Shown for RestorePlan {
+impl Printable for RestorePlan {
     fn table(&self) -> String {
         let plan = &self.response;
         let mut topics = Table::new(&["TOPIC", ">PARTITIONS", ">REPLICAS", ">SIZE", "LAST-UPLOAD"]);
@@ -132,7 +132,7 @@ impl Shown for RestorePlan {
 }
 
 pub async fn topic(context: &Context, topic: TopicOptions) -> Result<Exit, Failure> {
-    let operator = &mut Operator::new(context, topic.rpc);
+    let operator = &mut OperatorClient::new(context, topic.rpc);
     let request = api::RestoreRequest {
         accept_other_schemas: topic.accept_other_schemas,
         ..topic.options.request(topic.name, topic.new_name)
@@ -142,7 +142,7 @@ pub async fn topic(context: &Context, topic: TopicOptions) -> Result<Exit, Failu
 
 pub async fn cluster(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     cluster: ClusterOptions,
 ) -> Result<Exit, Failure> {
     let request = api::RestoreRequest {
@@ -174,7 +174,7 @@ impl Options {
 
 async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     request: api::RestoreRequest,
     no_wait: bool,
 ) -> Result<Exit, Failure> {
@@ -189,7 +189,7 @@ async fn run(
             attempts += 1;
             let request = request.clone();
             operator
-                .ask_backup("restore", timeout, |mut client| async move {
+                .call_backup("restore", timeout, |mut client| async move {
                     client.restore_with_options(request).await
                 })
                 .await
@@ -227,7 +227,7 @@ async fn run(
     Ok(Exit::Done)
 }
 
-fn explain(refused: Refused, is_cluster: bool, was_repeated: bool) -> Failure {
+fn explain(refused: RpcError, is_cluster: bool, was_repeated: bool) -> Failure {
     let hint = match refused.code {
         Some(Code::NotFound) => {
             "--from takes the url that `logctl backup status` shows on the source cluster"
@@ -248,10 +248,10 @@ fn explain(refused: Refused, is_cluster: bool, was_repeated: bool) -> Failure {
 /// Waits for the restore to finish. Returns warnings about lost records and missing replicas.
 async fn wait(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topics: &[api::RestoredTopic],
 ) -> Result<Vec<String>, Failure> {
-    operator.watching();
+    operator.use_poll_timeout();
     let names: HashSet<&String> = topics.iter().map(|topic| &topic.name).collect();
     let mut has_started = false;
     let poll = async || {
@@ -270,7 +270,7 @@ async fn wait(
                 .any(api::TopicRestore::under_replicated);
         if !status.restores.is_empty() && !only_lacks_brokers {
             has_started = true;
-            return Ok(Step::Going(escaped(&progress(&status.restores))));
+            return Ok(PollStatus::Pending(escaped(&progress(&status.restores))));
         }
         // A restore is also absent if its topic was deleted, or if the broker's metadata is behind.
         let uploaded = status.partitions.iter().map(|p| &p.topic);
@@ -286,16 +286,18 @@ async fn wait(
                     .cloned()
                     .filter(is_own_loss)
                     .map(|loss| loss.message);
-                Ok(Step::Over(losses.chain(errors(&status.restores)).collect()))
+                Ok(PollStatus::Done(
+                    losses.chain(errors(&status.restores)).collect(),
+                ))
             }
             Some(name) if has_started => Err(Failure::new(
                 Exit::Failed,
                 format!("topic {name:?} was deleted during the restore"),
             )),
-            Some(name) => Ok(Step::Going(format!("waiting for topic {name:?}"))),
+            Some(name) => Ok(PollStatus::Pending(format!("waiting for topic {name:?}"))),
         }
     };
-    until_over(
+    poll_until_done(
         context.out,
         "restore",
         context.timeout_or(COPY_TIMEOUT),

@@ -2,14 +2,14 @@
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, json_fields};
+use logctl_common::output::{Printable, Table, json_fields};
 use logd_proto::completeness::backup::{DATA_LOSS, Problem, ProblemKind};
 use logd_proto::rpc::backup as api;
 use serde::{Serialize, Serializer};
 
 use super::partition::{RemotePartition, table_by_partition, table_by_topic};
 use super::{abridged, fetch_status, restore, upload_time};
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 const NEVER_BACKED_UP: [&str; 3] = [
     "transactions in progress",
@@ -74,7 +74,7 @@ impl Serialize for BackupStatus {
     }
 }
 
-impl Shown for BackupStatus {
+impl Printable for BackupStatus {
     fn table(&self) -> String {
         let response = &self.response;
         let mut table = Table::new(&["BACKUP", "DETAIL"]);
@@ -125,7 +125,7 @@ impl Shown for BackupStatus {
 
 pub(super) async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
 ) -> Result<Exit, Failure> {
     let response = fetch_status(operator, topic).await?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use indicatif::HumanBytes;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, escaped};
+use logctl_common::output::{Printable, Table, escaped};
 use logctl_common::signals::Signals;
 use logd_proto::completeness::backup::{Problem, ProblemKind, UploadState};
 use logd_proto::rpc::backup as api;
@@ -18,11 +18,11 @@ use tonic::Code;
 
 use super::now::upload;
 use super::{BUCKET_TIMEOUT, abridged, fetch_status, not_uploaded};
-use crate::interrupt::ends_all;
-use crate::operator::{Operator, Refused};
+use crate::interrupt::is_interruption;
+use crate::operator::{OperatorClient, RpcError};
 use crate::retry::{STALL_TIMEOUT, StepRetry};
 
-const STATUS_PAUSE: Duration = Duration::from_millis(500);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const SCHEMAS_TOPIC: &str = "_schemas";
 
@@ -43,7 +43,7 @@ struct Verification {
     problems: Vec<String>,
 }
 
-impl Shown for Verification {
+impl Printable for Verification {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", ">OBJECTS", ">SIZE", "STATUS"]);
         let mut damage = Table::new(&["TOPIC", "DETAIL"]);
@@ -69,7 +69,7 @@ impl Shown for Verification {
 
 async fn verify_topic(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     retry: StepRetry,
     partitions: &[api::PartitionStatus],
     result: &mut VerifiedTopic,
@@ -77,7 +77,7 @@ async fn verify_topic(
     let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
     for p in partitions {
         let what = format!("verifying {}/{}", escaped(&p.topic), p.partition);
-        if context.out.is_watched() && p.remote_bytes > 0 {
+        if context.out.shows_progress() && p.remote_bytes > 0 {
             context
                 .out
                 .note(&format!("{what} ({})", HumanBytes(p.remote_bytes)));
@@ -91,7 +91,7 @@ async fn verify_topic(
             };
             let response = retry.run(async || {
                 operator
-                    .ask_backup(&what, timeout, |mut client| async move {
+                    .call_backup(&what, timeout, |mut client| async move {
                         client.verify(request()).await
                     })
                     .await
@@ -118,11 +118,11 @@ async fn verify_topic(
 /// Returns the damage found in the metadata. The verification of any topic includes this check.
 async fn verify_metadata(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
 ) -> Result<Vec<String>, Failure> {
     let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
     let response =
-        operator.ask_backup("verifying the metadata", timeout, |mut client| async move {
+        operator.call_backup("verifying the metadata", timeout, |mut client| async move {
             client.verify(api::VerifyRequest::default()).await
         });
     Ok(response.await?.damaged)
@@ -131,7 +131,7 @@ async fn verify_metadata(
 /// A topic's records may be unreadable without their schemas. Returns the problems of their backup, if they have one.
 async fn verify_schemas(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     retry: StepRetry,
 ) -> Result<Vec<String>, Failure> {
     let topic = Some(SCHEMAS_TOPIC);
@@ -176,7 +176,7 @@ async fn verify_schemas(
 
 pub(super) async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
 ) -> Result<Exit, Failure> {
     // Waiting for the uploads permanently replaces the default signal handlers, so signals must be
@@ -191,7 +191,7 @@ pub(super) async fn run(
 /// Uploads pending records. Returns the problems that prevented the upload, if any.
 async fn bring_up_to_date(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
     status: &api::StatusResponse,
 ) -> Result<Vec<String>, Failure> {
@@ -210,7 +210,9 @@ async fn bring_up_to_date(
     match upload(context, operator, topic).await {
         Ok(_) => Ok(Vec::new()),
         Err(failure) => match &failure {
-            Failure::Told { message, .. } if !ends_all(&failure) => Ok(vec![message.clone()]),
+            Failure::Reported { message, .. } if !is_interruption(&failure) => {
+                Ok(vec![message.clone()])
+            }
             _ => Err(failure),
         },
     }
@@ -257,15 +259,15 @@ fn warn_of_omissions(context: &Context, status: &api::StatusResponse) {
 /// losses of objects that were put back. Uploads of later records may fail briefly, so this waits
 /// up to `wait` for problems to clear, unless one of them is a loss, a restore or an omitted topic.
 async fn remaining_problems(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     retry: StepRetry,
     topic: Option<&str>,
     verified: &api::StatusResponse,
     wait: Duration,
-) -> Result<Vec<String>, Refused> {
+) -> Result<Vec<String>, RpcError> {
     let name = |p: &api::PartitionStatus| (p.topic.clone(), p.partition);
     let verified: HashSet<_> = verified.partitions.iter().map(name).collect();
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         let mut now = retry
             .run(async || fetch_status(operator, topic).await)
@@ -279,16 +281,16 @@ async fn remaining_problems(
             )
         };
         let found = problems(&now);
-        if found.is_empty() || now.problems().iter().any(is_lasting) || begun.elapsed() >= wait {
+        if found.is_empty() || now.problems().iter().any(is_lasting) || started.elapsed() >= wait {
             return Ok(found);
         }
-        tokio::time::sleep(STATUS_PAUSE).await;
+        tokio::time::sleep(STATUS_POLL_INTERVAL).await;
     }
 }
 
 async fn verify(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     topic: Option<&str>,
 ) -> Result<Exit, Failure> {
     let status = fetch_status(operator, topic).await?;

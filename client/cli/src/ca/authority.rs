@@ -21,8 +21,8 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::bundle;
-use super::files::{AUTHORITY, AUTHORITY_KEY, read};
-use super::holder::Holder;
+use super::files::{CA_CERTIFICATE, CA_KEY, read};
+use super::holder::CertificateHolder;
 
 /// The validity period of a CA certificate.
 pub const AUTHORITY_DAYS: u32 = 3650;
@@ -44,7 +44,7 @@ pub struct Authority {
 impl Authority {
     /// The certificate of a new CA, in PEM. Its subject is unique, because many TLS libraries look issuers up by name only.
     pub fn create(key: &KeyPair, days: u32) -> Result<String, Failure> {
-        certificate(key, &format!("logd CA {}", key_id(key)), days)
+        self_signed_certificate(key, &format!("logd CA {}", key_id(key)), days)
     }
 
     /// Whether logctl 0.1.4 or later has created it. Earlier releases and other tools keep no `issued.crt`.
@@ -71,7 +71,7 @@ impl Authority {
         let name = name
             .filter(|_| parsed.subject().iter_attributes().count() == 1)
             .ok_or_else(foreign)?;
-        let renewed = certificate(self.issuer.key(), name, days)?;
+        let renewed = self_signed_certificate(self.issuer.key(), name, days)?;
         Ok(self
             .certificate
             .replacen(&self.own_block, renewed.trim_end(), 1))
@@ -83,12 +83,13 @@ impl Authority {
             "create a certificate authority with `logctl ca init {}`",
             folder.display()
         );
-        let certificate = read(&folder.join(AUTHORITY)).map_err(|failure| failure.hint(&hint))?;
-        let key = read_key(&folder.join(AUTHORITY_KEY)).map_err(|failure| failure.hint(&hint))?;
-        Self::of_key(folder, certificate, key)?.ok_or_else(|| {
+        let certificate =
+            read(&folder.join(CA_CERTIFICATE)).map_err(|failure| failure.hint(&hint))?;
+        let key = read_key(&folder.join(CA_KEY)).map_err(|failure| failure.hint(&hint))?;
+        Self::from_key(folder, certificate, key)?.ok_or_else(|| {
             let message = format!(
-                "no certificate in {} belongs to {AUTHORITY_KEY}",
-                folder.join(AUTHORITY).display()
+                "no certificate in {} belongs to {CA_KEY}",
+                folder.join(CA_CERTIFICATE).display()
             );
             Failure::new(Exit::Failed, message).hint("add this CA's own certificate to that file")
         })
@@ -97,14 +98,16 @@ impl Authority {
     /// The CA of another key file, during a rotation. `None` unless that file exists and `ca.crt` has its certificate.
     pub fn open_other(folder: &Path, key_file: &str) -> Result<Option<Authority>, Failure> {
         match folder.join(key_file) {
-            path if path.exists() => {
-                Self::of_key(folder, read(&folder.join(AUTHORITY))?, read_key(&path)?)
-            }
+            path if path.exists() => Self::from_key(
+                folder,
+                read(&folder.join(CA_CERTIFICATE))?,
+                read_key(&path)?,
+            ),
             _ => Ok(None),
         }
     }
 
-    fn of_key(
+    fn from_key(
         folder: &Path,
         certificate: String,
         key: KeyPair,
@@ -122,8 +125,8 @@ impl Authority {
         else {
             return Ok(None);
         };
-        let issuer =
-            Issuer::from_ca_cert_der(&der, key).map_err(|error| failed(&info.subject, &error))?;
+        let issuer = Issuer::from_ca_cert_der(&der, key)
+            .map_err(|error| certificate_failure(&info.subject, &error))?;
         Ok(Some(Authority {
             folder: folder.to_owned(),
             own_block: own_block.to_owned(),
@@ -182,7 +185,7 @@ impl Authority {
     /// broker is reached.
     pub fn issue(
         &self,
-        holder: &Holder,
+        holder: &CertificateHolder,
         names: &[String],
         key: &KeyPair,
         days: u32,
@@ -211,7 +214,7 @@ impl Authority {
             }
             Ok(params.signed_by(key, &self.issuer)?.pem())
         };
-        issued().map_err(|error| failed(holder.name(), &error))
+        issued().map_err(|error| certificate_failure(holder.name(), &error))
     }
 }
 
@@ -229,30 +232,31 @@ pub fn read_key(path: &Path) -> Result<KeyPair, Failure> {
 }
 
 /// Creates the self-signed certificate of a CA.
-fn certificate(key: &KeyPair, name: &str, days: u32) -> Result<String, Failure> {
+fn self_signed_certificate(key: &KeyPair, name: &str, days: u32) -> Result<String, Failure> {
     let mut params = params(days);
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let signed = params.self_signed(key);
     Ok(signed
-        .map_err(|error| failed("an authority", &error))?
+        .map_err(|error| certificate_failure("an authority", &error))?
         .pem())
 }
 
 /// Generates an ECDSA P-256 key, which every client supports.
-pub fn key() -> Result<KeyPair, Failure> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed("a new key", &error))
+pub fn generate_key() -> Result<KeyPair, Failure> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+        .map_err(|error| certificate_failure("a new key", &error))
 }
 
 /// Returns the parameters of a certificate that is valid for `days`.
 fn params(days: u32) -> CertificateParams {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default();
-    let begins = date_time_ymd(1970, 1, 1) + now - HOUR;
+    let not_before = date_time_ymd(1970, 1, 1) + now - HOUR;
     let mut params = CertificateParams::default();
-    params.not_before = begins;
-    params.not_after = begins + HOUR + 24 * HOUR * days;
+    params.not_before = not_before;
+    params.not_after = not_before + HOUR + 24 * HOUR * days;
     params.distinguished_name = DistinguishedName::new();
     // Serial numbers must be unique within a CA, even among certificates of the same key.
     let serial = now.as_secs() * 1_000_000_000 + u64::from(now.subsec_nanos());
@@ -260,6 +264,6 @@ fn params(days: u32) -> CertificateParams {
     params
 }
 
-fn failed(what: &str, error: &Error) -> Failure {
+fn certificate_failure(what: &str, error: &Error) -> Failure {
     Failure::new(Exit::Failed, format!("no certificate for {what}: {error}"))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_crypto::CertificateInfo;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
@@ -17,8 +17,8 @@ use super::authority::Authority;
 use super::files::{CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read};
 use super::revocations::Revocations;
 use super::revoke::{ReplacedKey, replaced_keys};
-use super::{At, bundle, issue};
-use crate::operator::{Operator, Rpc};
+use super::{CaDirectory, bundle, issue};
+use crate::operator::{OperatorClient, RpcOptions};
 use crate::security;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,24 +26,24 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
-    at: At,
+    at: CaDirectory,
     /// Repeat the check until it passes, for up to --timeout; brokers reload their files every ten seconds
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
-    rpc: Rpc,
+    rpc: RpcOptions,
 }
 
 /// The last step of a rotation that was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Stage {
+pub enum RotationStage {
     Steady,
     Started,
     Switched,
 }
 
-impl Stage {
+impl RotationStage {
     pub fn of(folder: &Path) -> Self {
         match [NEXT_KEY, PREVIOUS_KEY].map(|key| folder.join(key).exists()) {
             [true, _] => Self::Started,
@@ -64,7 +64,7 @@ impl Stage {
 /// The contents of the CA directory, which brokers must have loaded.
 #[derive(Debug)]
 struct AuthorityState {
-    stage: Stage,
+    stage: RotationStage,
     /// The CA that issues certificates.
     current: CertificateInfo,
     previous: Option<CertificateInfo>,
@@ -88,16 +88,16 @@ struct BrokerRow {
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
-    stage: Stage,
+struct CheckReport {
+    stage: RotationStage,
     passed: bool,
     brokers: Vec<BrokerRow>,
     /// The subjects of clients whose last or open connections use the previous CA.
     clients_of_previous_ca: BTreeSet<String>,
 }
 
-impl Shown for Report {
-    fn alarm(&self) -> Option<&'static str> {
+impl Printable for CheckReport {
+    fn highlighted_word(&self) -> Option<&'static str> {
         Some("bad")
     }
 
@@ -149,7 +149,7 @@ impl AuthorityState {
                 .any(|signer| list.is_from(&signer.der))
         });
         let mut holders = Vec::new();
-        for directory in issue::folders(folder)? {
+        for directory in issue::holder_directories(folder)? {
             let text = read(&directory.join(CERTIFICATE))?;
             holders.extend(
                 bundle::certificates(&text)
@@ -158,8 +158,8 @@ impl AuthorityState {
                     .map(|(info, _)| info),
             );
         }
-        let stage = Stage::of(folder);
-        if stage == Stage::Started && Authority::open_other(folder, NEXT_KEY)?.is_none() {
+        let stage = RotationStage::of(folder);
+        if stage == RotationStage::Started && Authority::open_other(folder, NEXT_KEY)?.is_none() {
             let failure = Failure::new(Exit::Failed, "the rotation's first step was interrupted");
             return Err(failure.hint(format!(
                 "run `logctl ca rotate {} start` again",
@@ -169,7 +169,7 @@ impl AuthorityState {
         Ok(Self {
             stage,
             previous: Authority::open_other(folder, PREVIOUS_KEY)?
-                .filter(|_| stage == Stage::Switched)
+                .filter(|_| stage == RotationStage::Switched)
                 .map(|previous| previous.info),
             own: revocations
                 .signers()
@@ -189,8 +189,8 @@ impl AuthorityState {
         })
     }
 
-    fn compare(&self, response: &api::DescribeSecurityResponse) -> Report {
-        let silent = response
+    fn compare(&self, response: &api::DescribeSecurityResponse) -> CheckReport {
+        let unresponsive = response
             .silent
             .iter()
             .map(|node| BrokerRow::unknown(*node, "it did not respond"));
@@ -198,13 +198,13 @@ impl AuthorityState {
             .brokers
             .iter()
             .map(|broker| self.compare_broker(broker))
-            .chain(silent)
+            .chain(unresponsive)
             .collect();
         brokers.sort_by_key(|broker| broker.node);
         let clients_of_previous_ca = self.clients_of_previous_ca(response);
         let passed = clients_of_previous_ca.is_empty()
             && brokers.iter().all(|broker| broker.problems.is_empty());
-        Report {
+        CheckReport {
             stage: self.stage,
             passed,
             brokers,
@@ -371,7 +371,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let (folder, deadline) = (&options.at.folder, Instant::now() + context.timeout());
     let (expected, mut operator) = (
         AuthorityState::read(folder)?,
-        Operator::new(context, options.rpc),
+        OperatorClient::new(context, options.rpc),
     );
     let report = loop {
         let report = expected.compare(&security::describe(&mut operator).await?);
@@ -390,7 +390,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         report.stage.next_step()
     );
     match report.stage {
-        Stage::Steady => {
+        RotationStage::Steady => {
             let valid = expected.replaced.iter().filter(|key| key.is_valid);
             for name in BTreeSet::from_iter(valid.map(|key| security::shell_quoted(&key.name))) {
                 let folder = folder.display();
@@ -400,10 +400,10 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
             }
         }
         // No broker can see what its clients trust.
-        Stage::Started => context.out.note(&format!(
+        RotationStage::Started => context.out.note(&format!(
             "{next} is safe once applications, operators and Prometheus have the new ca.crt too"
         )),
-        Stage::Switched => context.out.note(&format!(
+        RotationStage::Switched => context.out.note(&format!(
             "{next} is safe for every client that has connected since the brokers started"
         )),
     }
@@ -411,9 +411,13 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
 }
 
 /// Fails and shows the report unless the check passes.
-pub async fn require_safe(context: &Context, rpc: Rpc, folder: &Path) -> Result<(), Failure> {
+pub async fn require_safe(
+    context: &Context,
+    rpc: RpcOptions,
+    folder: &Path,
+) -> Result<(), Failure> {
     let report = AuthorityState::read(folder)?
-        .compare(&security::describe(&mut Operator::new(context, rpc)).await?);
+        .compare(&security::describe(&mut OperatorClient::new(context, rpc)).await?);
     if report.passed {
         return Ok(());
     }
@@ -431,7 +435,7 @@ mod tests {
     use crate::ca::authority;
 
     fn authority() -> CertificateInfo {
-        bundle::certificates(&Authority::create(&authority::key().unwrap(), 1).unwrap())
+        bundle::certificates(&Authority::create(&authority::generate_key().unwrap(), 1).unwrap())
             .remove(0)
             .0
     }
@@ -471,7 +475,7 @@ mod tests {
             silent: vec![3],
         };
         let expected = AuthorityState {
-            stage: Stage::Switched,
+            stage: RotationStage::Switched,
             own: vec![old.clone(), new.clone()],
             current: new,
             previous: Some(old),

@@ -10,8 +10,8 @@ use logctl_common::failure::{Exit, Failure};
 use tokio::time::{Instant, sleep};
 
 /// The client library and the brokers use these file names too.
-pub const AUTHORITY: &str = "ca.crt";
-pub const AUTHORITY_KEY: &str = "ca.key";
+pub const CA_CERTIFICATE: &str = "ca.crt";
+pub const CA_KEY: &str = "ca.key";
 pub const CERTIFICATE: &str = "tls.crt";
 pub const KEY: &str = "tls.key";
 pub const REVOCATION_LIST: &str = "ca.crl";
@@ -124,7 +124,7 @@ mod tests {
     async fn a_lock_that_stays_held_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let _held = lock(folder.path(), || ()).await.unwrap();
-        let Err(Failure::Told { message, .. }) = lock(folder.path(), || ()).await else {
+        let Err(Failure::Reported { message, .. }) = lock(folder.path(), || ()).await else {
             panic!("the directory was locked twice");
         };
         assert!(message.starts_with("another logctl command"), "{message}");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_nobody_elses_and_is_not_overwritten() {
+    fn a_key_is_private_and_is_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(KEY);
         write_key(&path, "one", false).unwrap();

@@ -13,13 +13,13 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The prefix of the URI subject alternative name by which brokers recognize each other. A user's
 /// certificate has none.
-const BROKER: &str = "logd://broker/";
+const BROKER_URI_PREFIX: &str = "logd://broker/";
 
 /// The X.509 limit for a common name.
 const COMMON_NAME_CHARS_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum CertificateHolder {
     /// A broker, identified by its host.
     Broker(String),
     User(String),
@@ -27,21 +27,21 @@ pub enum Holder {
 
 /// The fields that `logctl ca` reads from a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct ParsedCertificate {
     /// `None` for a CA certificate, and for any other that names neither a broker nor a user.
-    pub holder: Option<Holder>,
+    pub holder: Option<CertificateHolder>,
     pub common_name: String,
     /// Hosts and addresses.
     pub names: Vec<String>,
     /// The end of the validity period, in seconds since 1970.
-    pub until: i64,
+    pub not_after: i64,
     pub is_authority: bool,
 }
 
-impl Holder {
+impl CertificateHolder {
     pub fn name(&self) -> &str {
         match self {
-            Holder::Broker(name) | Holder::User(name) => name,
+            CertificateHolder::Broker(name) | CertificateHolder::User(name) => name,
         }
     }
 
@@ -52,14 +52,14 @@ impl Holder {
     /// The URI that identifies a broker. `None` for a user.
     pub fn identity(&self) -> Option<String> {
         match self {
-            Holder::Broker(host) => Some(format!("{BROKER}{host}")),
-            Holder::User(_) => None,
+            CertificateHolder::Broker(host) => Some(format!("{BROKER_URI_PREFIX}{host}")),
+            CertificateHolder::User(_) => None,
         }
     }
 }
 
 /// Validates a host name or IP address for a certificate, and returns it in lowercase.
-pub fn host(text: &str) -> Result<String, String> {
+pub fn parse_host(text: &str) -> Result<String, String> {
     let text = text.trim().to_ascii_lowercase();
     let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
     let bare = bare.unwrap_or(&text);
@@ -77,22 +77,22 @@ pub fn host(text: &str) -> Result<String, String> {
 }
 
 /// Like [`parse_host`], but also accepts a leading `*.`, which matches one label.
-pub fn additional(text: &str) -> Result<String, String> {
+pub fn parse_alternative_name(text: &str) -> Result<String, String> {
     match text.trim().strip_prefix("*.") {
-        Some(domain) => Ok(format!("*.{}", host(domain)?)),
-        None => host(text),
+        Some(domain) => Ok(format!("*.{}", parse_host(domain)?)),
+        None => parse_host(text),
     }
 }
 
 /// Validates a user name, which also names a directory and appears in ACLs as `User:CN=NAME`.
-pub fn user(text: &str) -> Result<String, String> {
+pub fn parse_user(text: &str) -> Result<String, String> {
     const ESCAPED: &str = ",+\"\\<>;=#/";
-    let odd = text
+    let invalid = text
         .chars()
         .find(|c| c.is_control() || ESCAPED.contains(*c));
-    match odd {
-        Some(odd) => Err(format!(
-            "{odd:?} is not allowed: the name must be valid in a certificate, a directory name and an ACL"
+    match invalid {
+        Some(invalid) => Err(format!(
+            "{invalid:?} is not allowed: the name must be valid in a certificate, a directory name and an ACL"
         )),
         None if text.is_empty() || text != text.trim() || text.starts_with('.') => {
             Err("a name begins with a letter or a digit, and does not end with a blank".to_owned())
@@ -104,15 +104,15 @@ pub fn user(text: &str) -> Result<String, String> {
     }
 }
 
-impl Said {
+impl ParsedCertificate {
     /// Parses the first certificate of a PEM file.
-    pub fn read(file: &[u8]) -> Result<Said, String> {
+    pub fn from_pem(file: &[u8]) -> Result<ParsedCertificate, String> {
         let found = pem::certificates(file).map_err(|error| error.to_string())?;
-        Said::of(found.first().ok_or("there is no certificate in it")?)
+        ParsedCertificate::from_der(found.first().ok_or("there is no certificate in it")?)
     }
 
     /// Parses a DER-encoded certificate.
-    pub fn of(certificate: &[u8]) -> Result<Said, String> {
+    pub fn from_der(certificate: &[u8]) -> Result<ParsedCertificate, String> {
         let (_, certificate) = X509Certificate::from_der(certificate)
             .map_err(|error| format!("it is damaged: {error}"))?;
         let common_name = certificate.subject().iter_common_name().next();
@@ -128,19 +128,19 @@ impl Said {
                 GeneralName::DNSName(name) => names.push((*name).to_owned()),
                 GeneralName::IPAddress(bytes) => names.extend(address(bytes)),
                 GeneralName::URI(uri) => {
-                    let host = uri.strip_prefix(BROKER);
-                    holder = holder.or(host.map(|host| Holder::Broker(host.to_owned())));
+                    let host = uri.strip_prefix(BROKER_URI_PREFIX);
+                    holder = holder.or(host.map(|host| CertificateHolder::Broker(host.to_owned())));
                 }
                 _ => {}
             }
         }
         let is_user = !is_authority && !common_name.is_empty();
-        let user = is_user.then(|| Holder::User(common_name.to_owned()));
-        Ok(Said {
+        let user = is_user.then(|| CertificateHolder::User(common_name.to_owned()));
+        Ok(ParsedCertificate {
             holder: holder.or(user),
             common_name: common_name.to_owned(),
             names,
-            until: certificate.validity().not_after.timestamp(),
+            not_after: certificate.validity().not_after.timestamp(),
             is_authority,
         })
     }
@@ -159,28 +159,32 @@ mod tests {
     #[test]
     fn hosts_are_names_or_addresses() {
         for (text, host_seen) in [("Kafka-1", "kafka-1"), ("::1", "::1"), ("a_b.c", "a_b.c")] {
-            assert_eq!(host(text).as_deref(), Ok(host_seen));
+            assert_eq!(parse_host(text).as_deref(), Ok(host_seen));
         }
-        assert_eq!(host("[::1]").as_deref(), Ok("::1"));
-        assert!(host("kafka-1:9092").unwrap_err().contains("write kafka-1"));
+        assert_eq!(parse_host("[::1]").as_deref(), Ok("::1"));
+        assert!(
+            parse_host("kafka-1:9092")
+                .unwrap_err()
+                .contains("write kafka-1")
+        );
         for wrong in ["", "a b", "a/b", "../a", "*.a", "kafka-ö"] {
-            assert!(host(wrong).is_err(), "{wrong:?}");
+            assert!(parse_host(wrong).is_err(), "{wrong:?}");
         }
         assert_eq!(
-            additional("*.Kafka.internal").as_deref(),
+            parse_alternative_name("*.Kafka.internal").as_deref(),
             Ok("*.kafka.internal")
         );
-        assert!(additional("*").is_err());
+        assert!(parse_alternative_name("*").is_err());
     }
 
     #[test]
-    fn names_that_something_could_not_hold_are_refused_with_the_reason() {
+    fn invalid_user_names_are_rejected_with_the_reason() {
         for good in ["ann", "Jörg Müller", "ann@example.com", "svc:billing-2"] {
-            assert_eq!(user(good).as_deref(), Ok(good));
+            assert_eq!(parse_user(good).as_deref(), Ok(good));
         }
         for wrong in ["", " ann", "..", ".ssh", "a/b", "CN=ann", "a,b", "a\nb"] {
-            assert!(user(wrong).is_err(), "{wrong:?}");
+            assert!(parse_user(wrong).is_err(), "{wrong:?}");
         }
-        assert!(user(&"a".repeat(65)).unwrap_err().contains("64"));
+        assert!(parse_user(&"a".repeat(65)).unwrap_err().contains("64"));
     }
 }

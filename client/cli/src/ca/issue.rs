@@ -9,36 +9,38 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args};
 use logctl_common::context::Context;
 use logctl_common::credentials::USER;
-use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
 
 use super::authority::{self, AUTHORITY_DAYS, Authority};
-use super::files::{AUTHORITY, CERTIFICATE, KEY, create, read, read_if_exists, write, write_key};
-use super::holder::{self, Holder, Said};
+use super::files::{
+    CA_CERTIFICATE, CERTIFICATE, KEY, create, read, read_if_exists, write, write_key,
+};
+use super::holder::{self, CertificateHolder, ParsedCertificate};
 use super::revocations::{Revocations, record_issued};
 use super::show::report_written;
-use super::{At, bundle, days};
+use super::{CaDirectory, bundle, days_parser};
 use crate::security::shell_quoted;
 
 /// The default validity period. `logctl ca show` lists the days that remain.
-pub const DAYS: u32 = 365;
+pub const CERTIFICATE_DAYS: u32 = 365;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("holder").required(true))]
 pub struct Options {
     #[command(flatten)]
-    pub(super) at: At,
+    pub(super) at: CaDirectory,
     /// Issue broker certificates for these advertised host names
-    #[arg(long, value_name = "HOST", group = "holder", num_args = 1.., value_parser = holder::host)]
+    #[arg(long, value_name = "HOST", group = "holder", num_args = 1.., value_parser = holder::parse_host)]
     broker: Vec<String>,
     /// Issue client certificates for mTLS; the ACL principal is User:CN=NAME
-    #[arg(id = USER, long = "user", value_name = "NAME", group = "holder", num_args = 1.., value_parser = holder::user)]
+    #[arg(id = USER, long = "user", value_name = "NAME", group = "holder", num_args = 1.., value_parser = holder::parse_user)]
     user: Vec<String>,
     /// Additional host name or IP address (subject alternative name) for these brokers [default with --force: those of the
     /// replaced certificate]
-    #[arg(long, value_name = "HOST", conflicts_with = USER, value_parser = holder::additional)]
+    #[arg(long, value_name = "HOST", conflicts_with = USER, value_parser = holder::parse_alternative_name)]
     name: Vec<String>,
     /// Validity period in days
-    #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = days())]
+    #[arg(long, value_name = "N", default_value_t = CERTIFICATE_DAYS, value_parser = days_parser())]
     days: u32,
     /// Overwrite existing private keys
     #[arg(long)]
@@ -48,12 +50,12 @@ pub struct Options {
 #[derive(Debug, Args)]
 pub struct RenewOptions {
     #[command(flatten)]
-    pub(super) at: At,
+    pub(super) at: CaDirectory,
     /// Brokers or users whose certificates to renew [default: all]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// Validity period in days
-    #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = days())]
+    #[arg(long, value_name = "N", default_value_t = CERTIFICATE_DAYS, value_parser = days_parser())]
     days: u32,
     /// Also renew the CA certificate, for ten years; distribute the new ca.crt to all brokers and clients before the
     /// old one expires
@@ -65,17 +67,27 @@ pub fn run(context: &Context, options: &Options) -> Result<Exit, Failure> {
     let authority = Authority::open(&options.at.folder)?;
     // With `--broker`, `user` can only be the login name, which clap copies from the global option,
     // so it is ignored.
-    let holders: Vec<Holder> = match options.broker.is_empty() {
-        true => options.user.iter().cloned().map(Holder::User).collect(),
-        false => options.broker.iter().cloned().map(Holder::Broker).collect(),
+    let holders: Vec<CertificateHolder> = match options.broker.is_empty() {
+        true => options
+            .user
+            .iter()
+            .cloned()
+            .map(CertificateHolder::User)
+            .collect(),
+        false => options
+            .broker
+            .iter()
+            .cloned()
+            .map(CertificateHolder::Broker)
+            .collect(),
     };
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut written = Vec::new();
     for holder in holders {
         let folder = options.at.folder.join(holder.name());
         let issued = issue_or_replace(context, &authority, &holder, &folder, options);
         written.extend(issued.is_ok().then(|| folder.join(CERTIFICATE)));
-        note(context, &mut tally, &authority, &folder, issued);
+        report_result(context, &mut tally, &authority, &folder, issued);
     }
     report_written(context, written)?;
     Ok(tally.exit())
@@ -85,18 +97,18 @@ pub fn run(context: &Context, options: &Options) -> Result<Exit, Failure> {
 fn issue_or_replace(
     context: &Context,
     authority: &Authority,
-    holder: &Holder,
+    holder: &CertificateHolder,
     folder: &Path,
     options: &Options,
 ) -> Result<(), Failure> {
     let text = read_if_exists(&folder.join(CERTIFICATE))?.unwrap_or_default();
-    let replaced = Said::read(text.as_bytes()).ok();
+    let replaced = ParsedCertificate::from_pem(text.as_bytes()).ok();
     let earlier = replaced
         .as_ref()
-        .filter(|said| said.holder.as_ref() == Some(holder));
-    let earlier = earlier.map_or(&[][..], |said| &said.names);
+        .filter(|parsed| parsed.holder.as_ref() == Some(holder));
+    let earlier = earlier.map_or(&[][..], |parsed| &parsed.names);
     let names = match (holder, options.name.is_empty()) {
-        (Holder::Broker(_), true) => earlier,
+        (CertificateHolder::Broker(_), true) => earlier,
         _ => &options.name,
     };
     issue(
@@ -131,19 +143,19 @@ fn issue_or_replace(
 /// `others` are additional host names of a broker.
 pub fn issue(
     authority: &Authority,
-    holder: &Holder,
+    holder: &CertificateHolder,
     folder: &Path,
     others: &[String],
     days: u32,
     force: bool,
 ) -> Result<(), Failure> {
     let mut names = match holder {
-        Holder::Broker(host) => vec![host.clone()],
-        Holder::User(_) => Vec::new(),
+        CertificateHolder::Broker(host) => vec![host.clone()],
+        CertificateHolder::User(_) => Vec::new(),
     };
     let others = others.iter().filter(|name| *name != holder.name());
     names.extend(others.cloned());
-    let key = authority::key()?;
+    let key = authority::generate_key()?;
     let certificate = authority.issue(holder, &names, &key, days)?;
     create(folder)?;
     write_key(&folder.join(KEY), &key.serialize_pem(), force)?;
@@ -161,7 +173,7 @@ fn install(authority: &Authority, folder: &Path, certificate: &str) -> Result<()
 
 /// A holder keeps the other CAs that it trusts.
 pub fn update_bundle(folder: &Path, bundle: &str) -> Result<(), Failure> {
-    let path = folder.join(AUTHORITY);
+    let path = folder.join(CA_CERTIFICATE);
     write(
         &path,
         &bundle::merged(bundle, &read_if_exists(&path)?.unwrap_or_default()),
@@ -173,32 +185,32 @@ pub fn renew(context: &Context, options: &RenewOptions) -> Result<Exit, Failure>
     let mut authority = Authority::open(at)?;
     let mut written = Vec::new();
     if options.authority {
-        let file = at.join(AUTHORITY);
+        let file = at.join(CA_CERTIFICATE);
         write(&file, &authority.renewed(AUTHORITY_DAYS)?)?;
         context.out.note(&file.display().to_string());
         written.push(file);
         authority = Authority::open(at)?;
     }
-    let folders = match options.names.is_empty() {
-        true => folders(at)?,
+    let holder_directories = match options.names.is_empty() {
+        true => holder_directories(at)?,
         false => options.names.iter().map(|name| at.join(name)).collect(),
     };
-    if folders.is_empty() {
+    if holder_directories.is_empty() {
         context.out.note("the CA has not issued any certificates");
     }
-    let (revocations, mut tally) = (Revocations::read(at)?, Tally::default());
+    let (revocations, mut tally) = (Revocations::read(at)?, ExitSummary::default());
     if revocations.lists.is_empty() {
         context.out.warn("there was no ca.crl, and the new one revokes nothing; if this CA has revoked certificates, restore the file from a broker");
     }
     // A CA from another tool may lack the key usage for signing lists, and can still renew certificates.
-    if let Err(Failure::Told { message, .. }) = revocations.write(at) {
+    if let Err(Failure::Reported { message, .. }) = revocations.write(at) {
         context.out.warn(&message);
     }
-    for folder in folders {
+    for folder in holder_directories {
         let is_revoked = read(&folder.join(CERTIFICATE))
             .is_ok_and(|certificate| revocations.covers(&certificate));
         let renewed = match is_revoked {
-            false => again(&authority, &folder, options.days),
+            false => renew_certificate(&authority, &folder, options.days),
             true if options.names.is_empty() => {
                 context
                     .out
@@ -214,29 +226,29 @@ pub fn renew(context: &Context, options: &RenewOptions) -> Result<Exit, Failure>
             }
         };
         written.extend(renewed.is_ok().then(|| folder.join(CERTIFICATE)));
-        note(context, &mut tally, &authority, &folder, renewed);
+        report_result(context, &mut tally, &authority, &folder, renewed);
     }
     report_written(context, written)?;
     Ok(tally.exit())
 }
 
-fn again(authority: &Authority, folder: &Path, days: u32) -> Result<(), Failure> {
+fn renew_certificate(authority: &Authority, folder: &Path, days: u32) -> Result<(), Failure> {
     let path = folder.join(CERTIFICATE);
-    let wrong = |why: String| Failure::new(Exit::Failed, format!("{}: {why}", path.display()));
-    let said = Said::read(read(&path)?.as_bytes()).map_err(wrong)?;
-    let nobody = || wrong("it names neither a broker nor a user".to_owned());
-    let holder = said.holder.ok_or_else(nobody)?;
+    let invalid = |why: String| Failure::new(Exit::Failed, format!("{}: {why}", path.display()));
+    let parsed = ParsedCertificate::from_pem(read(&path)?.as_bytes()).map_err(invalid)?;
+    let no_holder = || invalid("it names neither a broker nor a user".to_owned());
+    let holder = parsed.holder.ok_or_else(no_holder)?;
     let key = authority::read_key(&folder.join(KEY))?;
     install(
         authority,
         folder,
-        &authority.issue(&holder, &said.names, &key, days)?,
+        &authority.issue(&holder, &parsed.names, &key, days)?,
     )
 }
 
-fn note(
+fn report_result(
     context: &Context,
-    tally: &mut Tally,
+    tally: &mut ExitSummary,
     authority: &Authority,
     folder: &Path,
     done: Result<(), Failure>,
@@ -246,29 +258,29 @@ fn note(
             context
                 .out
                 .note(&format!("{}/{CERTIFICATE}", folder.display()));
-            let trusted = folder.join(AUTHORITY);
+            let trusted = folder.join(CA_CERTIFICATE);
             if read(&trusted).is_ok_and(|bundle| bundle != authority.certificate) {
                 context.out.note(&format!(
                     "{} keeps other CAs; remove those that it should not trust",
                     trusted.display()
                 ));
             }
-            tally.done();
+            tally.record_success();
         }
-        Err(failure) => tally.failed(context.out.fail(&failure)),
+        Err(failure) => tally.record_failure(context.out.fail(&failure)),
     }
 }
 
 /// Returns the subdirectories that contain a certificate, sorted by name.
-pub fn folders(at: &Path) -> Result<Vec<PathBuf>, Failure> {
+pub fn holder_directories(at: &Path) -> Result<Vec<PathBuf>, Failure> {
     let failed = |error| Failure::io(&at.display().to_string(), &error);
-    let mut folders = Vec::new();
+    let mut holder_directories = Vec::new();
     for entry in fs::read_dir(at).map_err(failed)? {
         let folder = entry.map_err(failed)?.path();
         if folder.join(CERTIFICATE).exists() {
-            folders.push(folder);
+            holder_directories.push(folder);
         }
     }
-    folders.sort();
-    Ok(folders)
+    holder_directories.sort();
+    Ok(holder_directories)
 }

@@ -20,13 +20,13 @@ use std::path::{Path, PathBuf};
 
 use authority::{AUTHORITY_DAYS, Authority};
 use clap::{Args, Subcommand};
-use files::{AUTHORITY_KEY, ISSUED, NEXT_KEY, PREVIOUS_KEY, REVOCATION_LIST, create};
-use holder::Holder;
+use files::{CA_KEY, ISSUED, NEXT_KEY, PREVIOUS_KEY, REVOCATION_LIST, create};
+use holder::CertificateHolder;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use revocations::Revocations;
 
-pub use files::{AUTHORITY, CERTIFICATE, KEY, read, write, write_key};
+pub use files::{CA_CERTIFICATE, CERTIFICATE, KEY, read, write, write_key};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -37,7 +37,7 @@ pub enum Action {
     /// Renew certificates before they expire, keeping their private keys
     Renew(issue::RenewOptions),
     /// List certificates with their names and expiry dates
-    Show(At),
+    Show(CaDirectory),
     /// Revoke certificates, by adding them to the revocation list DIR/ca.crl
     Revoke(revoke::Options),
     /// Replace the CA without downtime, in three steps
@@ -47,7 +47,7 @@ pub enum Action {
 }
 
 impl Action {
-    pub fn asks_a_cluster(&self) -> bool {
+    pub fn contacts_cluster(&self) -> bool {
         matches!(self, Self::Revoke(_) | Self::Rotate(_) | Self::Check(_))
     }
 
@@ -66,7 +66,7 @@ impl Action {
 
 /// Which authority.
 #[derive(Debug, Args)]
-pub struct At {
+pub struct CaDirectory {
     /// Directory of the certificate authority
     #[arg(value_name = "DIR")]
     folder: PathBuf,
@@ -75,9 +75,9 @@ pub struct At {
 #[derive(Debug, Args)]
 pub struct InitOptions {
     #[command(flatten)]
-    at: At,
+    at: CaDirectory,
     /// Validity period of the CA certificate in days
-    #[arg(long, value_name = "N", default_value_t = AUTHORITY_DAYS, value_parser = days())]
+    #[arg(long, value_name = "N", default_value_t = AUTHORITY_DAYS, value_parser = days_parser())]
     days: u32,
     /// Replace an existing CA; certificates that it issued are not valid under the new one
     #[arg(long)]
@@ -85,7 +85,7 @@ pub struct InitOptions {
 }
 
 /// Parses a validity period of at most 100 years.
-fn days() -> clap::builder::RangedI64ValueParser<u32> {
+fn days_parser() -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=36_500)
 }
 
@@ -115,29 +115,32 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
 
 fn init(context: &Context, options: &InitOptions) -> Result<Exit, Failure> {
     let folder = &options.at.folder;
-    found(folder, options.days, options.force)?;
-    show::report_written(context, vec![folder.join(AUTHORITY)])?;
+    create_authority(folder, options.days, options.force)?;
+    show::report_written(context, vec![folder.join(CA_CERTIFICATE)])?;
     let folder = folder.display();
     context.out.note(&format!(
-        "distribute {folder}/{AUTHORITY} to brokers and clients. {folder}/{AUTHORITY_KEY} can impersonate any broker \
+        "distribute {folder}/{CA_CERTIFICATE} to brokers and clients. {folder}/{CA_KEY} can impersonate any broker \
          or user: keep it off the brokers\nnext: `logctl ca issue {folder} --broker HOST`"
     ));
     Ok(Exit::Done)
 }
 
-fn found(folder: &Path, days: u32, force: bool) -> Result<(), Failure> {
+fn create_authority(folder: &Path, days: u32, force: bool) -> Result<(), Failure> {
     create(folder)?;
     let list = folder.join(REVOCATION_LIST);
-    if !force && list.exists() && !folder.join(AUTHORITY_KEY).exists() {
+    if !force && list.exists() && !folder.join(CA_KEY).exists() {
         let failure = Failure::new(
             Exit::Failed,
             format!("{} belongs to an existing CA", list.display()),
         );
         return Err(failure.hint("put its ca.key back, or pass --force to replace the CA"));
     }
-    let key = authority::key()?;
-    write_key(&folder.join(AUTHORITY_KEY), &key.serialize_pem(), force)?;
-    write(&folder.join(AUTHORITY), &Authority::create(&key, days)?)?;
+    let key = authority::generate_key()?;
+    write_key(&folder.join(CA_KEY), &key.serialize_pem(), force)?;
+    write(
+        &folder.join(CA_CERTIFICATE),
+        &Authority::create(&key, days)?,
+    )?;
     for path in [REVOCATION_LIST, ISSUED, NEXT_KEY, PREVIOUS_KEY].map(|name| folder.join(name)) {
         if path.exists() {
             fs::remove_file(&path)
@@ -149,28 +152,45 @@ fn found(folder: &Path, days: u32, force: bool) -> Result<(), Failure> {
 
 /// Creates a CA, replacing any existing one, and issues certificates for one user and for
 /// `brokers`, which are all reached at `hosts`.
-pub fn for_cluster(
+pub fn init_for_cluster(
     folder: &Path,
     brokers: &[String],
     hosts: &[String],
     user: &str,
 ) -> Result<(), Failure> {
-    found(folder, AUTHORITY_DAYS, true)?;
+    create_authority(folder, AUTHORITY_DAYS, true)?;
     let authority = Authority::open(folder)?;
-    let issue = |holder: &Holder, names: &[String]| {
+    let issue = |holder: &CertificateHolder, names: &[String]| {
         let at = folder.join(holder.name());
-        issue::issue(&authority, holder, &at, names, issue::DAYS, true)?;
-        write(&at.join(AUTHORITY), &authority.certificate)
+        issue::issue(
+            &authority,
+            holder,
+            &at,
+            names,
+            issue::CERTIFICATE_DAYS,
+            true,
+        )?;
+        write(&at.join(CA_CERTIFICATE), &authority.certificate)
     };
     for broker in brokers {
-        issue(&Holder::Broker(broker.clone()), hosts)?;
+        issue(&CertificateHolder::Broker(broker.clone()), hosts)?;
     }
-    issue(&Holder::User(user.to_owned()), &[])
+    issue(&CertificateHolder::User(user.to_owned()), &[])
 }
 
 /// Issues the certificate of one more broker from the CA that [`init_for_cluster`] created.
-pub fn for_broker(folder: &Path, broker: &str, hosts: &[String]) -> Result<(), Failure> {
-    let (authority, holder) = (Authority::open(folder)?, Holder::Broker(broker.to_owned()));
+pub fn issue_for_broker(folder: &Path, broker: &str, hosts: &[String]) -> Result<(), Failure> {
+    let (authority, holder) = (
+        Authority::open(folder)?,
+        CertificateHolder::Broker(broker.to_owned()),
+    );
     let at = folder.join(holder.name());
-    issue::issue(&authority, &holder, &at, hosts, issue::DAYS, true)
+    issue::issue(
+        &authority,
+        &holder,
+        &at,
+        hosts,
+        issue::CERTIFICATE_DAYS,
+        true,
+    )
 }

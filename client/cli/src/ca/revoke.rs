@@ -6,18 +6,18 @@ use clap::{ArgGroup, Args};
 use logctl_common::confirm;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, escaped};
+use logctl_common::output::{Printable, Table, escaped};
 use logd_crypto::trusted_issuer;
 use logd_proto::pem;
 use serde::Serialize;
 
 use super::authority::Authority;
 use super::files::{CERTIFICATE, ISSUED, REVOCATION_LIST, read, read_if_exists};
-use super::holder::{Holder, Said};
+use super::holder::{CertificateHolder, ParsedCertificate};
 use super::revocations::Revocations;
-use super::{At, bundle, issue};
+use super::{CaDirectory, bundle, issue};
 use crate::expiry::days_left;
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 use crate::security;
 
 #[derive(Debug, Args)]
@@ -26,7 +26,7 @@ use crate::security;
 #[command(override_usage = "logctl ca revoke [OPTIONS] <DIR> <NAME...|--certificate <FILE>>")]
 pub struct Options {
     #[command(flatten)]
-    pub(super) at: At,
+    pub(super) at: CaDirectory,
     /// Brokers or users; all certificates that the CA has recorded for them are revoked
     #[arg(value_name = "NAME", group = "certificates")]
     names: Vec<String>,
@@ -40,7 +40,7 @@ pub struct Options {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    rpc: Rpc,
+    rpc: RpcOptions,
 }
 
 #[derive(Debug, Serialize)]
@@ -56,9 +56,9 @@ struct RevokedCertificate {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<RevokedCertificate>);
+struct RevokedCertificateList(Vec<RevokedCertificate>);
 
-impl Shown for List {
+impl Printable for RevokedCertificateList {
     fn table(&self) -> String {
         let mut table = Table::new(&["REVOKED", "KEY", "VALID UNTIL"]);
         for revoked in &self.0 {
@@ -95,7 +95,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         revocations.add(&revoked.section);
     }
     revocations.write(folder)?;
-    context.out.show(&List(selected))?;
+    context.out.show(&RevokedCertificateList(selected))?;
     context.out.note(&format!(
         "this takes effect when every broker's tls.crl_file is a copy of {}; then verify it with `logctl ca check {} --wait`",
         folder.join(REVOCATION_LIST).display(),
@@ -105,8 +105,8 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
 }
 
 fn has_complete_records(folder: &Path, revocations: &Revocations) -> Result<bool, Failure> {
-    let has_file =
-        read_if_exists(&folder.join(ISSUED))?.is_some() || issue::folders(folder)?.is_empty();
+    let has_file = read_if_exists(&folder.join(ISSUED))?.is_some()
+        || issue::holder_directories(folder)?.is_empty();
     Ok(has_file
         && revocations
             .signers()
@@ -128,7 +128,7 @@ pub(super) fn replaced_keys(
     revocations: &Revocations,
 ) -> Result<Vec<ReplacedKey>, Failure> {
     let mut current = Vec::new();
-    for directory in issue::folders(folder)? {
+    for directory in issue::holder_directories(folder)? {
         current.extend(holders_in(&read(&directory.join(CERTIFICATE))?));
     }
     let mut issued = holders_in(&read_if_exists(&folder.join(ISSUED))?.unwrap_or_default());
@@ -151,12 +151,14 @@ fn holders_in(text: &str) -> Vec<RevokedCertificate> {
     let all = bundle::certificates(text)
         .into_iter()
         .filter_map(|(info, section)| {
-            let holder = Said::read(section.as_bytes()).ok()?.holder?;
+            let holder = ParsedCertificate::from_pem(section.as_bytes())
+                .ok()?
+                .holder?;
             Some(RevokedCertificate {
                 name: holder.name().to_owned(),
                 key_id: info.key_id,
                 valid_until_ms: info.not_after.saturating_mul(1_000),
-                is_broker: matches!(holder, Holder::Broker(_)),
+                is_broker: matches!(holder, CertificateHolder::Broker(_)),
                 section: section.to_owned(),
             })
         });
@@ -230,11 +232,11 @@ fn is_own(certificate: &RevokedCertificate, revocations: &Revocations) -> bool {
 /// Asks for confirmation, unless the cluster reports that no broker uses one of these keys.
 async fn confirm_for_brokers(
     context: &Context,
-    rpc: Rpc,
+    rpc: RpcOptions,
     selected: &[RevokedCertificate],
 ) -> Result<(), Failure> {
     let mut risks = Vec::new();
-    match security::describe(&mut Operator::new(context, rpc)).await {
+    match security::describe(&mut OperatorClient::new(context, rpc)).await {
         Ok(report) => {
             let unknown = |node| format!("broker {node} did not report which certificate it uses");
             risks.extend(report.silent.iter().copied().map(unknown));
@@ -261,8 +263,8 @@ async fn confirm_for_brokers(
         return Ok(());
     }
     let risks = escaped(&risks.join("; "));
-    confirm::must_be_able_to_ask(false, &format!("{risks}, so the revocation"))?;
-    match confirm::agreed(
+    confirm::require_terminal_or_yes(false, &format!("{risks}, so the revocation"))?;
+    match confirm::prompt(
         &format!("{risks}\n"),
         "A broker whose certificate is revoked is cut off from the cluster. Revoke?",
     )? {

@@ -12,15 +12,15 @@ use logd_crypto::trusted_issuer;
 use logd_proto::pem;
 
 use super::authority::{self, AUTHORITY_DAYS, Authority};
-use super::check::{self, Stage};
+use super::check::{self, RotationStage};
 use super::files::{
-    AUTHORITY, AUTHORITY_KEY, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read, read_if_exists, write,
+    CA_CERTIFICATE, CA_KEY, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read, read_if_exists, write,
     write_key,
 };
-use super::holder::Said;
+use super::holder::ParsedCertificate;
 use super::revocations::Revocations;
-use super::{At, bundle, issue, show};
-use crate::operator::Rpc;
+use super::{CaDirectory, bundle, issue, show};
+use crate::operator::RpcOptions;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Step {
@@ -35,22 +35,23 @@ enum Step {
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
-    pub(super) at: At,
+    pub(super) at: CaDirectory,
     /// The step to take
     step: Step,
     /// Take the step even if `logctl ca check` fails, or the cluster cannot be reached
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    rpc: Rpc,
+    rpc: RpcOptions,
 }
 
 pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let (folder, step) = (options.at.folder.as_path(), options.step);
-    let stage = Stage::of(folder);
+    let stage = RotationStage::of(folder);
     match (step, stage) {
-        (Step::Start, Stage::Steady | Stage::Started) | (Step::Switch, Stage::Switched) => {}
-        (Step::Switch, Stage::Started) | (Step::Finish, Stage::Switched) => {
+        (Step::Start, RotationStage::Steady | RotationStage::Started)
+        | (Step::Switch, RotationStage::Switched) => {}
+        (Step::Switch, RotationStage::Started) | (Step::Finish, RotationStage::Switched) => {
             if !options.force {
                 check::require_safe(context, options.rpc, folder).await?;
             }
@@ -80,20 +81,24 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
 fn start(folder: &Path) -> Result<(), Failure> {
     let (current, key_file) = (Authority::open(folder)?, folder.join(NEXT_KEY));
     if !key_file.exists() {
-        write_key(&key_file, &authority::key()?.serialize_pem(), false)?;
+        write_key(
+            &key_file,
+            &authority::generate_key()?.serialize_pem(),
+            false,
+        )?;
     }
     let next = Authority::create(&authority::read_key(&key_file)?, AUTHORITY_DAYS)?;
     let both = bundle::merged(&current.certificate, &next);
-    write(&folder.join(AUTHORITY), &both)?;
+    write(&folder.join(CA_CERTIFICATE), &both)?;
     Revocations::read(folder)?.write(folder)?;
-    issue::folders(folder)?
+    issue::holder_directories(folder)?
         .iter()
         .try_for_each(|holder| issue::update_bundle(holder, &both))
 }
 
 /// The holders get new keys, because theirs were stored beside the key of the CA that is being replaced.
 fn switch(context: &Context, folder: &Path) -> Result<(), Failure> {
-    let (current_key, next_key) = (folder.join(AUTHORITY_KEY), folder.join(NEXT_KEY));
+    let (current_key, next_key) = (folder.join(CA_KEY), folder.join(NEXT_KEY));
     if next_key.exists() {
         start(folder)?;
         write_key(&folder.join(PREVIOUS_KEY), &read(&current_key)?, true)?;
@@ -101,22 +106,29 @@ fn switch(context: &Context, folder: &Path) -> Result<(), Failure> {
             .map_err(|error| Failure::io(&next_key.display().to_string(), &error))?;
     }
     let (authority, revocations) = (Authority::open(folder)?, Revocations::read(folder)?);
-    for directory in issue::folders(folder)? {
+    for directory in issue::holder_directories(folder)? {
         let certificate = read(&directory.join(CERTIFICATE))?;
         let chain = pem::certificates(certificate.as_bytes()).unwrap_or_default();
         if trusted_issuer(&chain, std::slice::from_ref(&authority.der)).is_some() {
             continue;
         }
-        match Said::read(certificate.as_bytes()) {
+        match ParsedCertificate::from_pem(certificate.as_bytes()) {
             _ if revocations.covers(&certificate) => context.out.note(&format!(
                 "{} is revoked, and was skipped",
                 directory.display()
             )),
-            Ok(Said {
+            Ok(ParsedCertificate {
                 holder: Some(holder),
                 names,
                 ..
-            }) => issue::issue(&authority, &holder, &directory, &names, issue::DAYS, true)?,
+            }) => issue::issue(
+                &authority,
+                &holder,
+                &directory,
+                &names,
+                issue::CERTIFICATE_DAYS,
+                true,
+            )?,
             _ => context.out.warn(&format!(
                 "{} names neither a broker nor a user, and was skipped",
                 directory.display()
@@ -129,11 +141,11 @@ fn switch(context: &Context, folder: &Path) -> Result<(), Failure> {
 fn finish(folder: &Path) -> Result<(), Failure> {
     let key_file = folder.join(PREVIOUS_KEY);
     let previous = authority::key_id(&authority::read_key(&key_file)?);
-    for directory in issue::folders(folder)?
+    for directory in issue::holder_directories(folder)?
         .into_iter()
         .chain([folder.to_owned()])
     {
-        let path = directory.join(AUTHORITY);
+        let path = directory.join(CA_CERTIFICATE);
         if let Some(trusted) = read_if_exists(&path)? {
             write(&path, &bundle::without_key(&trusted, &previous))?;
         }

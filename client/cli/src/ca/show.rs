@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table};
+use logctl_common::output::{Printable, Table};
 use serde::Serialize;
 
 use super::authority::Authority;
-use super::files::{AUTHORITY, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read};
-use super::holder::{Holder, Said};
-use super::issue::folders;
+use super::files::{CA_CERTIFICATE, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read};
+use super::holder::{CertificateHolder, ParsedCertificate};
+use super::issue::holder_directories;
 use super::revocations::Revocations;
 use crate::expiry::{date, days_left};
 
 #[derive(Debug, Serialize)]
-struct Issued {
+struct CertificateRow {
     name: String,
     kind: &'static str,
     /// Hosts and addresses.
@@ -30,9 +30,9 @@ struct Issued {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<Issued>);
+struct CertificateList(Vec<CertificateRow>);
 
-impl Shown for List {
+impl Printable for CertificateList {
     fn table(&self) -> String {
         let mut table = Table::new(&[
             "NAME",
@@ -58,12 +58,13 @@ impl Shown for List {
 
 pub fn run(context: &Context, at: &Path) -> Result<Exit, Failure> {
     let hint = "create a certificate authority with `logctl ca init`";
-    let mut shown = vec![of(at.join(AUTHORITY)).map_err(|failure| failure.hint(hint))?];
+    let mut shown =
+        vec![describe_file(at.join(CA_CERTIFICATE)).map_err(|failure| failure.hint(hint))?];
     for (key_file, status) in [(NEXT_KEY, "next"), (PREVIOUS_KEY, "previous")] {
         if let Some(other) = Authority::open_other(at, key_file)? {
-            shown.push(Issued {
+            shown.push(CertificateRow {
                 status: Some(status),
-                ..describe(at.join(AUTHORITY), &other.own_block)?
+                ..describe(at.join(CA_CERTIFICATE), &other.own_block)?
             });
         }
     }
@@ -72,31 +73,32 @@ pub fn run(context: &Context, at: &Path) -> Result<Exit, Failure> {
         Ok(_) => Some(Revocations::read(at)?),
         Err(_) => None,
     };
-    for folder in folders(at)? {
+    for folder in holder_directories(at)? {
         let file = folder.join(CERTIFICATE);
         let text = read(&file)?;
         let status = revocations
             .as_ref()
             .is_some_and(|all| all.covers(&text))
             .then_some("revoked");
-        shown.push(Issued {
+        shown.push(CertificateRow {
             status,
             ..describe(file, &text)?
         });
     }
-    context.out.show(&List(shown))?;
+    context.out.show(&CertificateList(shown))?;
     Ok(Exit::Done)
 }
 
 /// With `-o json`, describes the certificates that a command wrote, in the format of `ca show`.
 pub fn report_written(context: &Context, files: Vec<PathBuf>) -> Result<(), Failure> {
-    let certificates: Result<Vec<Issued>, Failure> = files.into_iter().map(of).collect();
+    let certificates: Result<Vec<CertificateRow>, Failure> =
+        files.into_iter().map(describe_file).collect();
     context.out.show_json(&certificates?)
 }
 
-fn of(file: PathBuf) -> Result<Issued, Failure> {
+fn describe_file(file: PathBuf) -> Result<CertificateRow, Failure> {
     // A CA's file may begin with other CAs.
-    let folder = file.parent().filter(|_| file.ends_with(AUTHORITY));
+    let folder = file.parent().filter(|_| file.ends_with(CA_CERTIFICATE));
     let text = match folder.and_then(|folder| Authority::open(folder).ok()) {
         Some(authority) => authority.own_block,
         None => read(&file)?,
@@ -104,25 +106,25 @@ fn of(file: PathBuf) -> Result<Issued, Failure> {
     describe(file, &text)
 }
 
-fn describe(file: PathBuf, text: &str) -> Result<Issued, Failure> {
-    let said = Said::read(text.as_bytes());
-    let said = said.map_err(|why| {
+fn describe(file: PathBuf, text: &str) -> Result<CertificateRow, Failure> {
+    let parsed = ParsedCertificate::from_pem(text.as_bytes());
+    let parsed = parsed.map_err(|why| {
         let message = format!("{}: {why}", file.display());
         Failure::new(Exit::Failed, message)
     })?;
-    let kind = match &said.holder {
-        _ if said.is_authority => "authority",
-        Some(Holder::Broker(_)) => "broker",
+    let kind = match &parsed.holder {
+        _ if parsed.is_authority => "authority",
+        Some(CertificateHolder::Broker(_)) => "broker",
         _ => "user",
     };
-    let days_left = days_left(said.until);
-    Ok(Issued {
-        name: said
+    let days_left = days_left(parsed.not_after);
+    Ok(CertificateRow {
+        name: parsed
             .holder
-            .map_or(said.common_name, |holder| holder.name().to_owned()),
+            .map_or(parsed.common_name, |holder| holder.name().to_owned()),
         kind,
-        names: said.names,
-        valid_until_ms: said.until.saturating_mul(1000),
+        names: parsed.names,
+        valid_until_ms: parsed.not_after.saturating_mul(1000),
         days_left,
         file,
         status: None,

@@ -1,7 +1,7 @@
 //! The brokers' load before and after a rebalance, and the status of the continuous balancer.
 
 use indicatif::HumanBytes;
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
@@ -102,7 +102,7 @@ impl From<api::DescribeBalancerResponse> for BalancerStatus {
     }
 }
 
-impl Shown for BalancerStatus {
+impl Printable for BalancerStatus {
     fn table(&self) -> String {
         let mut table = Table::new(&["AUTO-BALANCE", ">NEXT PLAN", "REASON"]);
         let next = self

@@ -9,12 +9,12 @@ use clap::{Args, Subcommand};
 use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, count, or_dash};
-use logd_client_core::{BrokerSetting, SettingApplies, SettingSource};
+use logctl_common::output::{Printable, Table, count, or_dash};
+use logd_client_core::{BrokerConfigEntry, ConfigSource, ConfigUpdateMode};
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 use crate::security;
 
 /// The timeout of the security report after a change. It is short because the change may have
@@ -24,7 +24,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Show one broker's configs, or the cluster-wide dynamic configs
-    Describe(Whose),
+    Describe(BrokerScope),
     /// Set dynamic configs; they apply without a restart and are stored in the cluster metadata
     Set(Set),
     /// Delete dynamic configs
@@ -32,7 +32,7 @@ pub enum Action {
 }
 
 #[derive(Clone, Copy, Debug, Args)]
-pub struct Whose {
+pub struct BrokerScope {
     /// Only this broker [default: all brokers]
     #[arg(long, value_name = "ID")]
     node: Option<i32>,
@@ -45,7 +45,7 @@ pub struct Set {
     #[arg(required = true, value_name = "NAME=VALUE", value_parser = args::key_value)]
     settings: Vec<(String, String)>,
     #[command(flatten)]
-    whose: Whose,
+    whose: BrokerScope,
     /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
@@ -57,7 +57,7 @@ pub struct Unset {
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
-    whose: Whose,
+    whose: BrokerScope,
 }
 
 #[derive(Debug, Serialize)]
@@ -71,24 +71,24 @@ struct Setting {
     documentation: Option<String>,
 }
 
-impl From<BrokerSetting> for Setting {
-    fn from(told: BrokerSetting) -> Setting {
+impl From<BrokerConfigEntry> for Setting {
+    fn from(setting: BrokerConfigEntry) -> Setting {
         Setting {
-            name: told.name,
-            value: told.value,
-            source: match told.source {
-                SettingSource::Node => "node",
-                SettingSource::Cluster => "cluster",
-                SettingSource::Start => "start",
-                SettingSource::Default => "default",
-                SettingSource::Other(_) => "other",
+            name: setting.name,
+            value: setting.value,
+            source: match setting.source {
+                ConfigSource::DynamicBroker => "node",
+                ConfigSource::DynamicDefaultBroker => "cluster",
+                ConfigSource::StaticBroker => "start",
+                ConfigSource::Default => "default",
+                ConfigSource::Other(_) => "other",
             },
-            applies: match told.applies {
-                SettingApplies::AtOnce => "at_once",
-                SettingApplies::AtRestart => "at_restart",
-                SettingApplies::Never => "never",
+            applies: match setting.update_mode {
+                ConfigUpdateMode::Dynamic => "at_once",
+                ConfigUpdateMode::RequiresRestart => "at_restart",
+                ConfigUpdateMode::Fixed => "never",
             },
-            documentation: told.documentation,
+            documentation: setting.documentation,
         }
     }
 }
@@ -97,7 +97,7 @@ impl From<BrokerSetting> for Setting {
 #[serde(transparent)]
 struct Settings(Vec<Setting>);
 
-impl Shown for Settings {
+impl Printable for Settings {
     fn table(&self) -> String {
         let mut table = Table::new(&["NAME", "VALUE", "SOURCE", "APPLIES"]);
         for setting in &self.0 {
@@ -114,7 +114,7 @@ impl Shown for Settings {
 
 /// One requested change.
 #[derive(Debug, Serialize)]
-struct Changed {
+struct SettingChange {
     name: String,
     /// Absent if the setting was deleted.
     value: Option<String>,
@@ -126,9 +126,9 @@ struct Changed {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllChanged(Vec<Changed>);
+struct SettingChanges(Vec<SettingChange>);
 
-impl Shown for AllChanged {
+impl Printable for SettingChanges {
     /// Empty, because the confirmation of the change goes to stderr.
     fn table(&self) -> String {
         String::new()
@@ -137,7 +137,7 @@ impl Shown for AllChanged {
 
 pub(super) async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     action: Action,
 ) -> Result<Exit, Failure> {
     match action {
@@ -157,9 +157,9 @@ pub(super) async fn run(
     }
 }
 
-async fn describe(context: &Context, whose: Whose) -> Result<Exit, Failure> {
+async fn describe(context: &Context, scope: BrokerScope) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
-    let all = admin.broker_settings(whose.node).await?;
+    let all = admin.describe_broker_configs(scope.node).await?;
     let nothing = all.is_empty();
     context
         .out
@@ -174,29 +174,29 @@ async fn describe(context: &Context, whose: Whose) -> Result<Exit, Failure> {
 
 async fn alter(
     context: &Context,
-    operator: &mut Operator,
-    whose: Whose,
+    operator: &mut OperatorClient,
+    scope: BrokerScope,
     changes: BTreeMap<String, Option<String>>,
     dry_run: bool,
 ) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
     admin
-        .alter_broker_settings(whose.node, &changes, dry_run)
+        .alter_broker_configs(scope.node, &changes, dry_run)
         .await?;
     let (of, settings) = (
-        whose
+        scope
             .node
             .map_or_else(|| "all brokers".to_owned(), |id| format!("broker {id}")),
         count(changes.len() as u64, "setting"),
     );
     let concerns_security = !dry_run && changes.keys().any(|name| is_security_setting(name));
-    let changed = changes.into_iter().map(|(name, value)| Changed {
+    let changed = changes.into_iter().map(|(name, value)| SettingChange {
         name,
         value,
-        node_id: whose.node,
+        node_id: scope.node,
         status: if dry_run { "valid" } else { "changed" },
     });
-    context.out.show(&AllChanged(changed.collect()))?;
+    context.out.show(&SettingChanges(changed.collect()))?;
     context.out.note(&match dry_run {
         true => format!("{settings} of {of} could be changed; nothing was"),
         false => format!("{settings} of {of} changed, without a restart"),
@@ -223,7 +223,7 @@ fn is_security_setting(name: &str) -> bool {
 }
 
 /// Kafka's response cannot say that a change has no effect on some port. The admin API does, if this user can reach it.
-async fn warn_of_exceptions(context: &Context, operator: &mut Operator) {
+async fn warn_of_exceptions(context: &Context, operator: &mut OperatorClient) {
     let Ok(Ok(report)) = timeout(REPORT_TIMEOUT, security::describe(operator)).await else {
         return context
             .out

@@ -9,25 +9,25 @@ use clap::{Args, ValueEnum};
 use logctl_common::args::PartitionName;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, count, joined};
+use logctl_common::output::{Printable, Table, count, joined};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::backup::health::RemoteHealth;
-use crate::copies::{self, BlockedCopy, CopyStatus};
+use crate::catch_up::{self, BlockedCopy, CopyStatus};
 use crate::disk_alarms::{self, DiskAlarms};
 use crate::failover::{self, FailoverReplica};
 use crate::mirror::health::MirrorHealth;
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 use crate::placement::{self, PlacementWarning};
-use crate::watch::{Step, changes, until_over};
+use crate::watch::{PollStatus, poll_until_done, print_changes};
 
 /// The maximum number of partitions named per problem. A cluster that has lost half its brokers has
 /// thousands.
 const NAMES_MAX: usize = 5;
 
 /// The default timeout of `--wait`. A restarted broker may have much data to catch up on.
-const WAIT: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -36,23 +36,23 @@ pub struct Options {
     watch: bool,
     /// Wait for this state, such as between the steps of a rolling restart, up to --timeout [default: 2m]
     #[arg(long, value_name = "STATE", value_enum)]
-    wait: Option<Wait>,
+    wait: Option<WaitState>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Wait {
+enum WaitState {
     Healthy,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Named {
+struct PartitionRef {
     topic: String,
     partition: i32,
 }
 
 /// A replica that has stopped permanently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Failed {
+struct FailedReplica {
     topic: String,
     partition: i32,
     node: i32,
@@ -75,7 +75,7 @@ struct ClosedPort {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Health {
+struct ClusterHealth {
     healthy: bool,
     metadata_leaderless: bool,
     metadata_voters_missing: u32,
@@ -88,13 +88,13 @@ struct Health {
     slow_disks: Vec<i32>,
     #[serde(flatten)]
     disk_alarms: DiskAlarms,
-    leaderless: Vec<Named>,
-    under_replicated: Vec<Named>,
-    failed: Vec<Failed>,
+    leaderless: Vec<PartitionRef>,
+    under_replicated: Vec<PartitionRef>,
+    failed: Vec<FailedReplica>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     blocked_copies: Vec<BlockedCopy>,
     /// Partitions that have writes waiting and commit none.
-    stalled: Vec<Named>,
+    stalled: Vec<PartitionRef>,
     /// Partitions that run on a single copy, or cannot fail over.
     failovers: Vec<FailoverReplica>,
     moving: u32,
@@ -106,57 +106,57 @@ struct Health {
     mirrors: Option<MirrorHealth>,
 }
 
-impl From<api::HealthResponse> for Health {
-    fn from(told: api::HealthResponse) -> Health {
+impl From<api::HealthResponse> for ClusterHealth {
+    fn from(response: api::HealthResponse) -> ClusterHealth {
         let named = |names: Vec<api::PartitionName>| {
-            let named = names.into_iter().map(|name| Named {
+            let named = names.into_iter().map(|name| PartitionRef {
                 topic: name.topic,
                 partition: name.partition,
             });
             named.collect()
         };
-        let (stalled, failed): (Vec<_>, Vec<_>) = told
+        let (stalled, failed): (Vec<_>, Vec<_>) = response
             .failed
             .into_iter()
             .partition(api::FailedReplica::stalled);
-        let stalled = stalled.into_iter().map(|leader| Named {
+        let stalled = stalled.into_iter().map(|leader| PartitionRef {
             topic: leader.topic,
             partition: leader.partition,
         });
-        let failed = failed.into_iter().map(|failed| Failed {
+        let failed = failed.into_iter().map(|failed| FailedReplica {
             topic: failed.topic,
             partition: failed.partition,
             node: failed.node_id,
             why: failed.why,
         });
-        let unreported = told
+        let unreported = response
             .unreported_brokers
             .into_iter()
             .map(|broker| UnreportedBroker {
                 node: broker.node_id,
                 reason: broker.reason,
             });
-        let closed_ports = told.closed_ports.into_iter().map(|closed| ClosedPort {
+        let closed_ports = response.closed_ports.into_iter().map(|closed| ClosedPort {
             node: closed.node_id,
             port: closed.port,
             reason: closed.reason,
         });
-        Health {
-            healthy: told.healthy,
+        ClusterHealth {
+            healthy: response.healthy,
             closed_ports: closed_ports.collect(),
-            metadata_leaderless: told.metadata_leaderless,
-            metadata_voters_missing: told.metadata_voters_missing,
-            dead_brokers: told.dead_brokers,
+            metadata_leaderless: response.metadata_leaderless,
+            metadata_voters_missing: response.metadata_voters_missing,
+            dead_brokers: response.dead_brokers,
             unreported_brokers: unreported.collect(),
-            slow_disks: told.slow_disks,
+            slow_disks: response.slow_disks,
             disk_alarms: DiskAlarms::default(),
-            leaderless: named(told.leaderless),
-            under_replicated: named(told.under_replicated),
+            leaderless: named(response.leaderless),
+            under_replicated: named(response.under_replicated),
             failed: failed.collect(),
             blocked_copies: Vec::new(),
             stalled: stalled.collect(),
             failovers: Vec::new(),
-            moving: told.moving,
+            moving: response.moving,
             placement: Vec::new(),
             remote: None,
             mirrors: None,
@@ -164,7 +164,7 @@ impl From<api::HealthResponse> for Health {
     }
 }
 
-impl Health {
+impl ClusterHealth {
     /// A short summary for a progress line.
     fn summary(&self) -> String {
         let kinds = [
@@ -234,14 +234,15 @@ impl Health {
         if !self.disk_alarms.full.is_empty() {
             return Some("a broker refuses writes below storage.reserve_bytes: free disk space or shorten retention".into());
         }
-        if let (Some(remote), Some(Named { topic, .. })) = (&self.remote, self.leaderless.first())
+        if let (Some(remote), Some(PartitionRef { topic, .. })) =
+            (&self.remote, self.leaderless.first())
             && remote.restoring_topics.contains(topic)
         {
             return Some(format!(
                 "topic {topic:?} is being restored; `logctl backup status` shows the progress"
             ));
         }
-        let name = some(
+        let name = abridged_names(
             self.leaderless
                 .get(..1)
                 .filter(|_| !self.metadata_leaderless)?,
@@ -259,7 +260,7 @@ impl Health {
     }
 }
 
-fn some(names: &[Named]) -> String {
+fn abridged_names(names: &[PartitionRef]) -> String {
     let shown = names.iter().take(NAMES_MAX).map(|name| {
         let (topic, partition) = (name.topic.clone(), name.partition);
         PartitionName { topic, partition }.to_string()
@@ -271,15 +272,15 @@ fn some(names: &[Named]) -> String {
     }
 }
 
-impl Shown for Health {
-    fn alarm(&self) -> Option<&'static str> {
+impl Printable for ClusterHealth {
+    fn highlighted_word(&self) -> Option<&'static str> {
         Some("bad")
     }
 
     fn table(&self) -> String {
         let mut table = Table::new(&["CHECK", "STATE", "DETAIL"]);
-        let mut row = |check: &str, ill: bool, detail: String| {
-            let state = if ill { "bad" } else { "ok" };
+        let mut row = |check: &str, is_bad: bool, detail: String| {
+            let state = if is_bad { "bad" } else { "ok" };
             table.row([check.to_owned(), state.to_owned(), detail]);
         };
         let dead = &self.dead_brokers;
@@ -305,21 +306,28 @@ impl Shown for Health {
             (false, 1..) => format!("{} missing", count(missing.into(), "voter")),
             (false, 0) => String::new(),
         };
-        let ill = self.metadata_leaderless || missing > 0;
-        row("metadata", ill, detail);
+        let is_bad = self.metadata_leaderless || missing > 0;
+        row("metadata", is_bad, detail);
         let leaderless = &self.leaderless;
-        row("leaders", !leaderless.is_empty(), some(leaderless));
+        row(
+            "leaders",
+            !leaderless.is_empty(),
+            abridged_names(leaderless),
+        );
         if !self.stalled.is_empty() {
-            let detail = format!("waiting, and none is committed: {}", some(&self.stalled));
+            let detail = format!(
+                "waiting, and none is committed: {}",
+                abridged_names(&self.stalled)
+            );
             row("writes", true, detail);
         }
         let under = &self.under_replicated;
         // Only a leader tracks the ISR, so offline partitions are not listed as under-replicated.
         let offline = count(leaderless.len() as u64, "offline partition");
         let detail = match (under.is_empty(), leaderless.is_empty()) {
-            (_, true) => some(under),
+            (_, true) => abridged_names(under),
             (true, false) => format!("no ISR for {offline}"),
-            (false, false) => format!("{}; no ISR for {offline}", some(under)),
+            (false, false) => format!("{}; no ISR for {offline}", abridged_names(under)),
         };
         row("replicas", !detail.is_empty(), detail);
         let (failed, first) = (&self.failed, self.failed.first());
@@ -365,8 +373,11 @@ impl Shown for Health {
     }
 }
 
-async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Failure> {
-    let mut health = Health::from(operator.health().await?);
+async fn fetch_health(
+    context: &Context,
+    operator: &mut OperatorClient,
+) -> Result<ClusterHealth, Failure> {
+    let mut health = ClusterHealth::from(operator.health().await?);
     if !health.under_replicated.is_empty()
         && let Some(status) = CopyStatus::fetch(operator).await
     {
@@ -388,14 +399,14 @@ async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Fail
 
 pub(super) async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: Options,
 ) -> Result<Exit, Failure> {
     match (options.wait, options.watch) {
-        (Some(Wait::Healthy), watch) => wait(context, operator, watch).await,
+        (Some(WaitState::Healthy), watch) => wait(context, operator, watch).await,
         (None, true) => watch(context, operator).await,
         (None, false) => {
-            let health = look(context, operator).await?;
+            let health = fetch_health(context, operator).await?;
             context.out.show(&health)?;
             if let Some(advice) = health.advice() {
                 context.out.note(&advice);
@@ -408,20 +419,20 @@ pub(super) async fn run(
 /// With `watch`, prints every change to stdout. Otherwise prints only the final state.
 pub(super) async fn wait(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     watch: bool,
 ) -> Result<Exit, Failure> {
-    operator.watching();
+    operator.use_poll_timeout();
     let mut last = None;
-    let limit = context.timeout_or(WAIT);
-    let over = until_over(context.out, "health", limit, async || {
-        let health = look(context, operator).await?;
+    let limit = context.timeout_or(WAIT_TIMEOUT);
+    let result = poll_until_done(context.out, "health", limit, async || {
+        let health = fetch_health(context, operator).await?;
         if watch && last.as_ref() != Some(&health) {
             context.out.show(&health)?;
         }
         let mut summary = health.summary();
         if !health.under_replicated.is_empty() {
-            summary = copies::with_progress(operator, summary, |node| {
+            summary = catch_up::with_progress(operator, summary, |node| {
                 !health.dead_brokers.contains(&node)
             })
             .await;
@@ -429,18 +440,18 @@ pub(super) async fn wait(
         let healthy = health.healthy;
         last = Some(health);
         match healthy {
-            true => Ok(Step::Over(())),
-            false => Ok(Step::Going(summary)),
+            true => Ok(PollStatus::Done(())),
+            false => Ok(PollStatus::Pending(summary)),
         }
     });
-    let over = over.await;
+    let result = result.await;
     let Some(last) = last else {
-        return over.map(|()| Exit::Done);
+        return result.map(|()| Exit::Done);
     };
     if !watch {
         context.out.show(&last)?;
     }
-    match over {
+    match result {
         Ok(()) => Ok(Exit::Done),
         Err(failure) if failure.exit() == Exit::Unreachable => {
             context.out.fail(&failure);
@@ -450,18 +461,23 @@ pub(super) async fn wait(
     }
 }
 
-async fn watch(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
-    operator.watching();
-    let show = |health: &Health| context.out.show(health);
-    changes(context.out, async || look(context, operator).await, show).await
+async fn watch(context: &Context, operator: &mut OperatorClient) -> Result<Exit, Failure> {
+    operator.use_poll_timeout();
+    let show = |health: &ClusterHealth| context.out.show(health);
+    print_changes(
+        context.out,
+        async || fetch_health(context, operator).await,
+        show,
+    )
+    .await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn well() -> Health {
-        Health {
+    fn healthy_cluster() -> ClusterHealth {
+        ClusterHealth {
             blocked_copies: Vec::new(),
             healthy: true,
             metadata_leaderless: false,
@@ -485,7 +501,7 @@ mod tests {
 
     #[test]
     fn a_stalled_partition_is_no_failed_replica() {
-        let health = Health::from(api::HealthResponse {
+        let health = ClusterHealth::from(api::HealthResponse {
             failed: vec![api::FailedReplica {
                 topic: "orders".into(),
                 partition: 3,
@@ -501,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_well_is_said_too() {
+    fn passing_checks_are_shown_too() {
         let table = "\
 CHECK     STATE  DETAIL
 brokers   ok     -
@@ -512,9 +528,9 @@ replicas  ok     -
 files     ok     -
 moves     ok     1 move under way
 ";
-        assert_eq!(well().table(), table);
-        assert_eq!(well().exit(), Exit::Done);
-        assert_eq!(well().summary(), "healthy");
+        assert_eq!(healthy_cluster().table(), table);
+        assert_eq!(healthy_cluster().exit(), Exit::Done);
+        assert_eq!(healthy_cluster().summary(), "healthy");
     }
 
     #[test]
@@ -524,9 +540,9 @@ moves     ok     1 move under way
             detail: "exposed".into(),
             ..PlacementWarning::default()
         };
-        let health = Health {
+        let health = ClusterHealth {
             placement: vec![warning; 7],
-            ..well()
+            ..healthy_cluster()
         };
         let table = health.table();
         assert_eq!(table.matches("racks     warn   exposed\n").count(), 5);
@@ -536,13 +552,13 @@ moves     ok     1 move under way
 
     #[test]
     fn replicas_of_offline_partitions_are_not_ok() {
-        let leaderless = vec![Named {
+        let leaderless = vec![PartitionRef {
             topic: "t".to_owned(),
             partition: 0,
         }];
-        let table = Health {
+        let table = ClusterHealth {
             leaderless,
-            ..well()
+            ..healthy_cluster()
         }
         .table();
         assert!(
@@ -552,27 +568,27 @@ moves     ok     1 move under way
     }
 
     #[test]
-    fn what_ails_is_named_but_not_without_end() {
-        let named = |partition| Named {
+    fn problems_are_named_up_to_a_limit() {
+        let named = |partition| PartitionRef {
             topic: "t".to_owned(),
             partition,
         };
-        let failed = |partition| Failed {
+        let failed = |partition| FailedReplica {
             topic: "t".to_owned(),
             partition,
             node: 2,
             why: "its file is damaged".to_owned(),
         };
-        let ill = Health {
+        let is_bad = ClusterHealth {
             healthy: false,
             dead_brokers: vec![2],
             slow_disks: vec![3],
             under_replicated: (0..7).map(named).collect(),
             failed: (0..2).map(failed).collect(),
             metadata_voters_missing: 1,
-            ..well()
+            ..healthy_cluster()
         };
-        let table = ill.table();
+        let table = is_bad.table();
         assert!(table.contains("brokers   bad    dead: 2\n"), "{table}");
         assert!(
             table.contains("disks     bad    disk slow or full on broker 3\n"),
@@ -588,9 +604,9 @@ moves     ok     1 move under way
         );
         let file = "files     bad    t/0 on node 2 (1 more: -o json): its file is damaged\n";
         assert!(table.contains(file), "{table}");
-        assert_eq!(ill.exit(), Exit::CheckFailed);
+        assert_eq!(is_bad.exit(), Exit::CheckFailed);
         let expected = "unhealthy: dead brokers 2, disk slow or full on broker 3, \
                         7 partitions under-replicated, 2 replicas failed, metadata short of 1 voter";
-        assert_eq!(ill.summary(), expected);
+        assert_eq!(is_bad.summary(), expected);
     }
 }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 #[derive(Debug, Serialize)]
-struct Info {
+struct ClusterInfo {
     cluster_id: String,
     /// The leader of the metadata group.
     controller: Option<i32>,
@@ -34,37 +34,41 @@ struct Info {
     metadata_generation: u32,
 }
 
-impl From<api::DescribeClusterResponse> for Info {
-    fn from(told: api::DescribeClusterResponse) -> Info {
-        let versions = told.brokers.iter().map(|broker| broker.version.clone());
+impl From<api::DescribeClusterResponse> for ClusterInfo {
+    fn from(response: api::DescribeClusterResponse) -> ClusterInfo {
+        let versions = response.brokers.iter().map(|broker| broker.version.clone());
         let mut builds: BTreeMap<u32, Vec<i32>> = BTreeMap::new();
-        for broker in told.brokers.iter().filter(|b| b.feature_version > 0) {
+        for broker in response.brokers.iter().filter(|b| b.feature_version > 0) {
             let same = builds.entry(broker.feature_version).or_default();
             same.push(broker.node_id);
         }
-        Info {
-            feature_level: Some(told.feature_level).filter(|level| *level > 0),
-            feature_level_max: Some(told.feature_level_max).filter(|level| *level > 0),
+        ClusterInfo {
+            feature_level: Some(response.feature_level).filter(|level| *level > 0),
+            feature_level_max: Some(response.feature_level_max).filter(|level| *level > 0),
             builds,
-            metadata_generation: told.metadata_generation,
-            cluster_id: told.cluster_id,
-            controller: told.controller,
-            brokers: told.brokers.len(),
-            brokers_alive: told.brokers.iter().filter(|broker| broker.alive).count(),
-            witnesses: told
+            metadata_generation: response.metadata_generation,
+            cluster_id: response.cluster_id,
+            controller: response.controller,
+            brokers: response.brokers.len(),
+            brokers_alive: response
+                .brokers
+                .iter()
+                .filter(|broker| broker.alive)
+                .count(),
+            witnesses: response
                 .brokers
                 .iter()
                 .filter(|b| b.duty.starts_with("witness"))
                 .count(),
-            topics: told.topics,
-            partitions: told.partitions,
-            moving: told.moving,
+            topics: response.topics,
+            partitions: response.partitions,
+            moving: response.moving,
             versions: versions.filter(|version| !version.is_empty()).collect(),
         }
     }
 }
 
-impl Info {
+impl ClusterInfo {
     /// The feature level and, if the builds differ, the level that each broker supports.
     fn features(&self) -> String {
         let level = match self.feature_level_max {
@@ -85,7 +89,7 @@ impl Info {
     }
 }
 
-impl Shown for Info {
+impl Printable for ClusterInfo {
     fn table(&self) -> String {
         let mut headers = vec![
             "CLUSTER",
@@ -124,8 +128,10 @@ impl Shown for Info {
     }
 }
 
-pub(super) async fn run(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
-    context.out.show(&Info::from(operator.cluster().await?))?;
+pub(super) async fn run(context: &Context, operator: &mut OperatorClient) -> Result<Exit, Failure> {
+    context
+        .out
+        .show(&ClusterInfo::from(operator.cluster().await?))?;
     Ok(Exit::Done)
 }
 
@@ -134,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brokers_that_are_away_are_counted_and_have_no_version() {
+    fn dead_brokers_are_counted_and_have_no_version() {
         let broker = |node_id, alive, version: &str| api::Broker {
             node_id,
             alive,
@@ -142,7 +148,7 @@ mod tests {
             feature_version: 2,
             ..api::Broker::default()
         };
-        let info = Info::from(api::DescribeClusterResponse {
+        let info = ClusterInfo::from(api::DescribeClusterResponse {
             cluster_id: "c".into(),
             controller: None,
             brokers: vec![broker(1, true, "0.1.0"), broker(2, false, "")],
@@ -159,8 +165,8 @@ c                 -        2      1       1           3       0  0.1.0     2
     }
 
     #[test]
-    fn metadata_that_was_recovered_by_force_is_told() {
-        let told = api::DescribeClusterResponse {
+    fn forced_metadata_recoveries_are_shown() {
+        let response = api::DescribeClusterResponse {
             cluster_id: "c".into(),
             controller: Some(1),
             feature_level: 2,
@@ -171,7 +177,7 @@ c                 -        2      1       1           3       0  0.1.0     2
 CLUSTER  CONTROLLER  BROKERS  ALIVE  TOPICS  PARTITIONS  MOVING  VERSIONS  FEATURES  RECOVERED
 c                 1        0      0       0           0       0  -         2                 1
 ";
-        assert_eq!(Info::from(told).table(), table);
+        assert_eq!(ClusterInfo::from(response).table(), table);
     }
 
     #[test]
@@ -181,23 +187,23 @@ c                 1        0      0       0           0       0  -         2    
             feature_version,
             ..api::Broker::default()
         };
-        let told = |feature_level, brokers| {
-            let told = api::DescribeClusterResponse {
+        let describe = |feature_level, brokers| {
+            let response = api::DescribeClusterResponse {
                 feature_level,
                 brokers,
                 ..api::DescribeClusterResponse::default()
             };
-            Info::from(told).features()
+            ClusterInfo::from(response).features()
         };
         let mixed = vec![broker(1, 2), broker(2, 1), broker(3, 2)];
-        assert_eq!(told(1, mixed), "1 (builds: 1 on 2; 2 on 1,3)");
-        assert_eq!(told(2, vec![broker(1, 2), broker(2, 2)]), "2");
-        assert_eq!(told(0, vec![broker(1, 0)]), "-", "it is from before");
+        assert_eq!(describe(1, mixed), "1 (builds: 1 on 2; 2 on 1,3)");
+        assert_eq!(describe(2, vec![broker(1, 2), broker(2, 2)]), "2");
+        assert_eq!(describe(0, vec![broker(1, 0)]), "-", "it is from before");
         let held = api::DescribeClusterResponse {
             feature_level: 3,
             feature_level_max: 3,
             ..api::DescribeClusterResponse::default()
         };
-        assert_eq!(Info::from(held).features(), "3 (held at 3)");
+        assert_eq!(ClusterInfo::from(held).features(), "3 (held at 3)");
     }
 }

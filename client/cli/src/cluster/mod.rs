@@ -18,7 +18,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 
 use crate::backup::restore;
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -45,13 +45,13 @@ pub enum Action {
 /// Does the same as `logctl cluster health --wait healthy`.
 pub async fn wait_until_healthy(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
 ) -> Result<Exit, Failure> {
     health::wait(context, operator, false).await
 }
 
-pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let mut operator = Operator::new(context, rpc);
+pub async fn run(context: &Context, rpc: RpcOptions, action: Action) -> Result<Exit, Failure> {
+    let mut operator = OperatorClient::new(context, rpc);
     match action {
         Action::Config { action } => config::run(context, &mut operator, action).await,
         Action::Info => info::run(context, &mut operator).await,

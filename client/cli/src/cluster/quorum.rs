@@ -2,14 +2,14 @@
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 #[derive(Debug, Serialize)]
-struct Member {
+struct QuorumMember {
     node_id: i32,
     /// `leader`, `voter`, `learner` or `none`. Absent if unknown.
     role: Option<String>,
@@ -24,12 +24,12 @@ struct Quorum {
     leader: Option<i32>,
     term: u64,
     committed: u64,
-    members: Vec<Member>,
+    members: Vec<QuorumMember>,
 }
 
 impl From<api::DescribeClusterResponse> for Quorum {
-    fn from(told: api::DescribeClusterResponse) -> Quorum {
-        let members = told.brokers.into_iter().map(|broker| Member {
+    fn from(response: api::DescribeClusterResponse) -> Quorum {
+        let members = response.brokers.into_iter().map(|broker| QuorumMember {
             node_id: broker.node_id,
             role: Some(broker.metadata_role).filter(|role| !role.is_empty()),
             alive: broker.alive,
@@ -37,15 +37,15 @@ impl From<api::DescribeClusterResponse> for Quorum {
             disk: broker.disk,
         });
         Quorum {
-            leader: told.controller,
-            term: told.metadata_term,
-            committed: told.metadata_committed,
+            leader: response.controller,
+            term: response.metadata_term,
+            committed: response.metadata_committed,
             members: members.collect(),
         }
     }
 }
 
-impl Shown for Quorum {
+impl Printable for Quorum {
     fn table(&self) -> String {
         let mut group = Table::new(&[">LEADER", ">TERM", ">COMMITTED"]);
         group.row([
@@ -66,7 +66,7 @@ impl Shown for Quorum {
     }
 }
 
-pub(super) async fn run(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
+pub(super) async fn run(context: &Context, operator: &mut OperatorClient) -> Result<Exit, Failure> {
     let quorum = Quorum::from(operator.cluster().await?);
     context.out.show(&quorum)?;
     if quorum.leader.is_none() {

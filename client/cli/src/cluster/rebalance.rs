@@ -5,14 +5,14 @@
 use clap::{Args, Subcommand, ValueEnum};
 use indicatif::HumanBytes;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Shown, Table, joined};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Printable, Table, joined};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::balance::{BalancerStatus, Forecast};
-use crate::copies::CopyStatus;
-use crate::operator::Operator;
+use crate::catch_up::CopyStatus;
+use crate::operator::OperatorClient;
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub enum Action {
@@ -47,7 +47,7 @@ enum Operation {
 }
 
 #[derive(Debug, Serialize)]
-struct Move {
+struct Reassignment {
     topic: String,
     partition: i32,
     from: Vec<i32>,
@@ -58,54 +58,54 @@ struct Move {
 }
 
 #[derive(Debug, Serialize)]
-struct Moves {
-    moves: Vec<Move>,
+struct Reassignments {
+    moves: Vec<Reassignment>,
     /// Present only for a rebalance by load.
     #[serde(flatten)]
     forecast: Option<Forecast>,
 }
 
-impl Moves {
+impl Reassignments {
     fn new(
         operation: Operation,
         moves: Vec<api::PlannedMove>,
         forecast: Option<Forecast>,
-    ) -> Moves {
-        let begun = match operation {
+    ) -> Reassignments {
+        let accepted_status = match operation {
             Operation::Plan => "planned",
             Operation::Run => "moving",
             Operation::Cancel => "going_back",
         };
-        let moves = moves.into_iter().map(|planned| Move {
+        let moves = moves.into_iter().map(|planned| Reassignment {
             topic: planned.topic,
             partition: planned.partition,
             from: planned.from,
             to: planned.to,
             status: match planned.refused.is_empty() {
-                true => begun,
+                true => accepted_status,
                 false => "refused",
             },
             error: Some(planned.refused).filter(|why| !why.is_empty()),
         });
-        Moves {
+        Reassignments {
             moves: moves.collect(),
             forecast,
         }
     }
 
     fn exit(&self) -> Exit {
-        let mut tally = Tally::default();
+        let mut tally = ExitSummary::default();
         for planned in &self.moves {
             match planned.error {
-                None => tally.done(),
-                Some(_) => tally.failed(Exit::Failed),
+                None => tally.record_success(),
+                Some(_) => tally.record_failure(Exit::Failed),
             }
         }
         tally.exit()
     }
 }
 
-impl Shown for Moves {
+impl Printable for Reassignments {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", ">PARTITION", "FROM", "TO", "STATUS"]);
         for planned in &self.moves {
@@ -131,7 +131,7 @@ impl Shown for Moves {
 
 pub(super) async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     action: Action,
 ) -> Result<Exit, Failure> {
     let (operation, by) = match action {
@@ -169,8 +169,11 @@ pub(super) async fn run(
     Ok(moves.exit())
 }
 
-async fn by_count(operator: &mut Operator, operation: Operation) -> Result<Moves, Failure> {
-    let asked = operator.ask("rebalance", |mut client| async move {
+async fn by_count(
+    operator: &mut OperatorClient,
+    operation: Operation,
+) -> Result<Reassignments, Failure> {
+    let call = operator.call_admin("rebalance", |mut client| async move {
         let request = api::RebalanceRequest {};
         match operation {
             Operation::Plan => client.plan_rebalance(request).await,
@@ -178,34 +181,41 @@ async fn by_count(operator: &mut Operator, operation: Operation) -> Result<Moves
             Operation::Cancel => client.cancel_rebalance(request).await,
         }
     });
-    Ok(Moves::new(operation, asked.await?.moves, None))
+    Ok(Reassignments::new(operation, call.await?.moves, None))
 }
 
-async fn by_load(operator: &mut Operator, operation: Operation) -> Result<Moves, Failure> {
-    let asked = operator.ask("rebalance", |mut client| async move {
+async fn by_load(
+    operator: &mut OperatorClient,
+    operation: Operation,
+) -> Result<Reassignments, Failure> {
+    let call = operator.call_admin("rebalance", |mut client| async move {
         let request = api::LoadRebalanceRequest {};
         match operation == Operation::Run {
             true => client.run_load_rebalance(request).await,
             false => client.plan_load_rebalance(request).await,
         }
     });
-    let response = asked.await?;
+    let response = call.await?;
     let forecast = Forecast::new(&response);
-    Ok(Moves::new(operation, response.moves, Some(forecast)))
+    Ok(Reassignments::new(
+        operation,
+        response.moves,
+        Some(forecast),
+    ))
 }
 
 #[derive(Debug, Serialize)]
-struct Status {
+struct RebalanceStatus {
     #[serde(flatten)]
     balancer: BalancerStatus,
     #[serde(flatten)]
-    running: Moves,
+    running: Reassignments,
     /// `None` if the broker does not report it.
     catch_up: Option<CopyStatus>,
 }
 
-impl Status {
-    fn new(balancer: BalancerStatus, partitions: Vec<api::Partition>) -> Status {
+impl RebalanceStatus {
+    fn new(balancer: BalancerStatus, partitions: Vec<api::Partition>) -> RebalanceStatus {
         let moving = partitions.into_iter().filter(|p| !p.before.is_empty());
         let moves = moving.map(|p| api::PlannedMove {
             topic: p.topic,
@@ -214,8 +224,8 @@ impl Status {
             to: p.target,
             refused: String::new(),
         });
-        let running = Moves::new(Operation::Run, moves.collect(), None);
-        Status {
+        let running = Reassignments::new(Operation::Run, moves.collect(), None);
+        RebalanceStatus {
             balancer,
             running,
             catch_up: None,
@@ -223,7 +233,7 @@ impl Status {
     }
 }
 
-impl Shown for Status {
+impl Printable for RebalanceStatus {
     fn table(&self) -> String {
         let running = match self.running.moves.is_empty() {
             true => "no reassignments are in progress\n".to_owned(),
@@ -236,19 +246,19 @@ impl Shown for Status {
         format!("{running}\n{}{copies}", self.balancer.table())
     }
 
-    fn alarm(&self) -> Option<&'static str> {
+    fn highlighted_word(&self) -> Option<&'static str> {
         Some("paused")
     }
 }
 
-async fn status(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
-    let asked = operator.ask("the balancer", |mut client| async move {
+async fn status(context: &Context, operator: &mut OperatorClient) -> Result<Exit, Failure> {
+    let call = operator.call_admin("the balancer", |mut client| async move {
         let request = api::DescribeBalancerRequest::default();
         client.describe_balancer(request).await
     });
-    let balancer = asked.await?.into();
+    let balancer = call.await?.into();
     let partitions = operator.partitions(None).await?.partitions;
-    let mut status = Status::new(balancer, partitions);
+    let mut status = RebalanceStatus::new(balancer, partitions);
     status.catch_up = CopyStatus::fetch(operator).await;
     context.out.show(&status)?;
     let unknown = || Some("the broker did not report the remaining bytes".to_owned());
@@ -276,7 +286,7 @@ mod tests {
             refused: refused.to_owned(),
         };
         let moves = vec![planned(0, ""), planned(1, "busy")];
-        let moves = Moves::new(Operation::Cancel, moves, None);
+        let moves = Reassignments::new(Operation::Cancel, moves, None);
         let table = "\
 TOPIC  PARTITION  FROM  TO   STATUS
 t              0  1     2,3  going back
@@ -295,7 +305,7 @@ t              1  1     2,3  refused: busy
             ..api::Partition::default()
         };
         let balancer = api::DescribeBalancerResponse::default().into();
-        let table = Status::new(balancer, vec![api::Partition::default(), moving]).table();
+        let table = RebalanceStatus::new(balancer, vec![api::Partition::default(), moving]).table();
         let expected = "STATUS\nt              0  1     2   moving\n\nAUTO-BALANCE";
         assert!(table.contains(expected), "{table}");
     }

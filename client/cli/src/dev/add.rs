@@ -4,10 +4,10 @@ use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 
-use super::launch::{self, Binary};
+use super::launch::{self, LogdBinary};
 use super::layout::NODES_MAX;
-use super::up::bring_up;
-use super::{At, secure, state, status};
+use super::up::start_and_wait;
+use super::{ClusterDirOption, secure, state, status};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -15,9 +15,9 @@ pub struct Options {
     #[arg(long)]
     witness: bool,
     #[command(flatten)]
-    at: At,
+    at: ClusterDirOption,
     #[command(flatten)]
-    binary: Binary,
+    binary: LogdBinary,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
@@ -37,8 +37,10 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     if cluster.secure {
         secure::add_broker(&home, node.node)?;
     }
-    bring_up(context, &home, &logd, &mut cluster, &[node.node]).await?;
-    status::of(&home, &cluster).await.show(context.out)?;
+    start_and_wait(context, &home, &logd, &mut cluster, &[node.node]).await?;
+    status::cluster_status(&home, &cluster)
+        .await
+        .show(context.out)?;
     if !options.witness {
         let note = "`logctl cluster rebalance run` moves existing partitions to the new broker";
         context.out.note(note);

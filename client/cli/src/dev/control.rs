@@ -8,20 +8,20 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use rustix::process::Signal;
 
-use super::At;
-use super::down::{STOP_WITHIN, signal};
-use super::launch::{self, Binary};
-use super::process::Life;
+use super::ClusterDirOption;
+use super::down::{STOP_TIMEOUT, signal};
+use super::launch::{self, LogdBinary};
+use super::process::ProcessState;
 use super::state;
 use super::status;
-use super::up::bring_up;
+use super::up::start_and_wait;
 
 /// The kernel needs a moment to pause or resume a process.
-const PAUSED_WITHIN: Duration = Duration::from_secs(10);
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "UPPER")]
-enum Kind {
+enum SignalKind {
     /// Kill immediately, simulating a crash
     #[default]
     Kill,
@@ -39,9 +39,9 @@ pub struct KillOptions {
     node: u16,
     /// Signal to send
     #[arg(short, long, value_enum, default_value_t, ignore_case = true)]
-    signal: Kind,
+    signal: SignalKind,
     #[command(flatten)]
-    at: At,
+    at: ClusterDirOption,
 }
 
 #[derive(Debug, Args)]
@@ -49,9 +49,9 @@ pub struct StartOptions {
     /// Node number as shown by `dev status`, starting at 1
     node: u16,
     #[command(flatten)]
-    at: At,
+    at: ClusterDirOption,
     #[command(flatten)]
-    binary: Binary,
+    binary: LogdBinary,
 }
 
 pub(super) async fn kill(context: &Context, options: KillOptions) -> Result<Exit, Failure> {
@@ -64,53 +64,59 @@ pub(super) async fn kill(context: &Context, options: KillOptions) -> Result<Exit
         let failure = Failure::new(Exit::Failed, format!("node {number} is down already"));
         failure.hint(format!("`{start}` starts it"))
     })?;
-    let within = context.timeout_or(STOP_WITHIN);
+    let timeout = context.timeout_or(STOP_TIMEOUT);
     let (done, hint) = match options.signal {
-        Kind::Kill => {
+        SignalKind::Kill => {
             signal(&process, Signal::KILL)?;
-            (process.ends_within(within).await, start)
+            (process.exits_within(timeout).await, start)
         }
-        Kind::Term => {
+        SignalKind::Term => {
             signal(&process, Signal::TERM)?;
-            (process.ends_within(within).await, start)
+            (process.exits_within(timeout).await, start)
         }
-        Kind::Stop => {
+        SignalKind::Stop => {
             signal(&process, Signal::STOP)?;
-            let go_on = home.command(&format!("kill {number} --signal CONT"));
-            (becomes(|| process.life() != Life::Runs).await, go_on)
+            let resume_command = home.command(&format!("kill {number} --signal CONT"));
+            (
+                wait_until(|| process.state() != ProcessState::Running).await,
+                resume_command,
+            )
         }
-        Kind::Cont => {
+        SignalKind::Cont => {
             signal(&process, Signal::CONT)?;
-            let look = home.command("status");
-            (becomes(|| process.life() != Life::Paused).await, look)
+            let status_command = home.command("status");
+            (
+                wait_until(|| process.state() != ProcessState::Paused).await,
+                status_command,
+            )
         }
     };
     if !done {
         let pid = process.pid;
-        let message = format!("node {number} (process {pid}) is still there after {within:?}");
+        let message = format!("node {number} (process {pid}) is still there after {timeout:?}");
         return Err(
             Failure::new(Exit::Unreachable, message).hint("increase --timeout to wait longer")
         );
     }
-    status::of_one(&home, &cluster, number)
+    status::node_status(&home, &cluster, number)
         .await
         .show(context.out)?;
     let what = match options.signal {
-        Kind::Kill | Kind::Term => "starts it again",
-        Kind::Stop => "resumes it",
-        Kind::Cont => "shows all",
+        SignalKind::Kill | SignalKind::Term => "starts it again",
+        SignalKind::Stop => "resumes it",
+        SignalKind::Cont => "shows all",
     };
     context.out.note(&format!("`{hint}` {what}"));
     Ok(Exit::Done)
 }
 
-async fn becomes(so: impl Fn() -> bool) -> bool {
+async fn wait_until(condition: impl Fn() -> bool) -> bool {
     let wait = async {
-        while !so() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PAUSED_WITHIN, wait).await.is_ok()
+    tokio::time::timeout(PAUSE_TIMEOUT, wait).await.is_ok()
 }
 
 pub(super) async fn start(context: &Context, options: StartOptions) -> Result<Exit, Failure> {
@@ -121,16 +127,18 @@ pub(super) async fn start(context: &Context, options: StartOptions) -> Result<Ex
     let node = cluster.node(number)?;
     if let Some(process) = node.running() {
         let message = format!("node {number} runs already, as process {}", process.pid);
-        let go_on = home.command(&format!("kill {number} --signal CONT"));
+        let resume_command = home.command(&format!("kill {number} --signal CONT"));
         let failure = Failure::new(Exit::Failed, message);
-        return Err(match process.life() {
-            Life::Paused => failure.hint(format!("it is paused: resume it with `{go_on}`")),
+        return Err(match process.state() {
+            ProcessState::Paused => {
+                failure.hint(format!("it is paused: resume it with `{resume_command}`"))
+            }
             _ => failure,
         });
     }
     launch::check_ports(&[node])?;
-    bring_up(context, &home, &logd, &mut cluster, &[number]).await?;
-    status::of_one(&home, &cluster, number)
+    start_and_wait(context, &home, &logd, &mut cluster, &[number]).await?;
+    status::node_status(&home, &cluster, number)
         .await
         .show(context.out)?;
     Ok(Exit::Done)

@@ -10,26 +10,26 @@ use std::time::Duration;
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table};
+use logctl_common::output::{Printable, Table};
 use rustix::process::Signal;
 use serde::Serialize;
 
-use super::At;
-use super::layout::Home;
-use super::process::{Life, Process};
-use super::state::{self, Cluster, Node};
+use super::ClusterDirOption;
+use super::layout::ClusterDir;
+use super::process::{Process, ProcessState};
+use super::state::{self, LocalCluster, LocalNode};
 use super::up::spinner;
 
 /// A broker allows 30 seconds for requests in flight, and exits unconditionally 5 seconds later.
-pub(super) const STOP_WITHIN: Duration = Duration::from_secs(40);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Even after SIGKILL, a hung disk can delay a process's exit.
-const KILLED_WITHIN: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
-    at: At,
+    at: ClusterDirOption,
     /// Also delete the cluster and all its data
     #[arg(long)]
     volumes: bool,
@@ -38,7 +38,7 @@ pub struct Options {
 /// How a broker ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum End {
+pub(super) enum StopResult {
     WasDown,
     Stopped,
     /// It did not stop in time.
@@ -46,26 +46,26 @@ pub(super) enum End {
 }
 
 #[derive(Debug, Serialize)]
-struct Ended {
+struct StoppedNode {
     node: u16,
-    result: End,
+    result: StopResult,
 }
 
 #[derive(Debug, Serialize)]
-struct Down {
+struct DownReport {
     dir: String,
-    nodes: Vec<Ended>,
+    nodes: Vec<StoppedNode>,
     data_removed: bool,
 }
 
-impl Shown for Down {
+impl Printable for DownReport {
     fn table(&self) -> String {
         let mut table = Table::new(&[">NODE", "RESULT"]);
         for ended in &self.nodes {
             let result = match ended.result {
-                End::WasDown => "was down",
-                End::Stopped => "stopped",
-                End::Killed => "killed",
+                StopResult::WasDown => "was down",
+                StopResult::Stopped => "stopped",
+                StopResult::Killed => "killed",
             };
             table.row([ended.node.to_string(), result.to_owned()]);
         }
@@ -77,15 +77,17 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let home = options.at.home();
     let _lock = state::lock(&home)?;
     let mut cluster = state::read(&home)?;
-    let within = context.timeout_or(STOP_WITHIN);
+    let timeout = context.timeout_or(STOP_TIMEOUT);
     let bar = spinner(context.out);
     bar.set_message("stopping");
-    let ends = stop_nodes(&cluster.nodes, within).await;
+    let results = stop_nodes(&cluster.nodes, timeout).await;
     bar.finish_and_clear();
-    let nodes = ends?;
-    let killed = nodes.iter().filter(|ended| ended.result == End::Killed);
-    for Ended { node, .. } in killed {
-        let text = format!("node {node} did not stop within {within:?} and was killed");
+    let nodes = results?;
+    let killed = nodes
+        .iter()
+        .filter(|ended| ended.result == StopResult::Killed);
+    for StoppedNode { node, .. } in killed {
+        let text = format!("node {node} did not stop within {timeout:?} and was killed");
         context.out.note(&text);
     }
     for node in &mut cluster.nodes {
@@ -96,7 +98,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         remove(&home, &cluster)?;
     }
     let (dir, data_removed) = (home.to_string(), options.volumes);
-    context.out.show(&Down {
+    context.out.show(&DownReport {
         dir,
         nodes,
         data_removed,
@@ -104,17 +106,17 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Ok(Exit::Done)
 }
 
-async fn stop_nodes(nodes: &[Node], within: Duration) -> Result<Vec<Ended>, Failure> {
-    let running: Vec<&Process> = nodes.iter().filter_map(Node::running).collect();
+async fn stop_nodes(nodes: &[LocalNode], timeout: Duration) -> Result<Vec<StoppedNode>, Failure> {
+    let running: Vec<&Process> = nodes.iter().filter_map(LocalNode::running).collect();
     let running: Vec<Process> = running.into_iter().cloned().collect();
-    let ends = stop(&running, within).await?;
-    let result = |node: &Node| {
+    let results = stop(&running, timeout).await?;
+    let result = |node: &LocalNode| {
         let at = running
             .iter()
             .position(|one| node.process.as_ref() == Some(one));
-        at.map_or(End::WasDown, |at| ends[at])
+        at.map_or(StopResult::WasDown, |at| results[at])
     };
-    let ended = nodes.iter().map(|node| Ended {
+    let ended = nodes.iter().map(|node| StoppedNode {
         node: node.node,
         result: result(node),
     });
@@ -125,30 +127,33 @@ async fn stop_nodes(nodes: &[Node], within: Duration) -> Result<Vec<Ended>, Fail
 ///
 /// # Errors
 /// If one cannot be signalled, or is still there after SIGKILL.
-pub(super) async fn stop(processes: &[Process], within: Duration) -> Result<Vec<End>, Failure> {
+pub(super) async fn stop(
+    processes: &[Process],
+    timeout: Duration,
+) -> Result<Vec<StopResult>, Failure> {
     for process in processes {
         signal(process, Signal::TERM)?;
         // A paused process would not react to the signal.
-        if process.life() == Life::Paused {
+        if process.state() == ProcessState::Paused {
             signal(process, Signal::CONT)?;
         }
     }
-    let deadline = tokio::time::Instant::now() + within;
-    let mut ends = Vec::new();
+    let deadline = tokio::time::Instant::now() + timeout;
+    let mut results = Vec::new();
     for process in processes {
         let left = deadline.duration_since(tokio::time::Instant::now());
-        ends.push(match process.ends_within(left).await {
-            true => End::Stopped,
+        results.push(match process.exits_within(left).await {
+            true => StopResult::Stopped,
             false => kill(process).await?,
         });
     }
-    Ok(ends)
+    Ok(results)
 }
 
-async fn kill(process: &Process) -> Result<End, Failure> {
+async fn kill(process: &Process) -> Result<StopResult, Failure> {
     signal(process, Signal::KILL)?;
-    match process.ends_within(KILLED_WITHIN).await {
-        true => Ok(End::Killed),
+    match process.exits_within(KILL_TIMEOUT).await {
+        true => Ok(StopResult::Killed),
         false => {
             let message = format!("process {} is still there after SIGKILL", process.pid);
             Err(Failure::new(Exit::Failed, message)
@@ -164,14 +169,14 @@ pub(super) fn signal(process: &Process, signal: Signal) -> Result<(), Failure> {
 }
 
 /// The folder itself is removed only if nothing else is in it.
-fn remove(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
+fn remove(home: &ClusterDir, cluster: &LocalCluster) -> Result<(), Failure> {
     for node in &cluster.nodes {
         let folder = home.node(node.node);
-        gone(fs::remove_dir_all(&folder))
+        ignore_not_found(fs::remove_dir_all(&folder))
             .map_err(|error| Failure::io(&format!("cannot remove {}", folder.display()), &error))?;
     }
     let certificates = home.pki();
-    gone(fs::remove_dir_all(&certificates)).map_err(|error| {
+    ignore_not_found(fs::remove_dir_all(&certificates)).map_err(|error| {
         Failure::io(&format!("cannot remove {}", certificates.display()), &error)
     })?;
     // The state file is removed last, so that the command can be repeated after a failure.
@@ -182,14 +187,14 @@ fn remove(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
         home.settings(),
         home.state(),
     ] {
-        gone(fs::remove_file(&file))
+        ignore_not_found(fs::remove_file(&file))
             .map_err(|error| Failure::io(&format!("cannot remove {}", file.display()), &error))?;
     }
     fs::remove_dir(home.path()).ok();
     Ok(())
 }
 
-fn gone(removed: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
@@ -208,32 +213,32 @@ mod tests {
         // The script prints a line once its signal handler is installed.
         let mut out = child.stdout.take().unwrap();
         io::Read::read_exact(&mut out, &mut [0; 1]).unwrap();
-        let process = Process::of(child.id()).unwrap();
+        let process = Process::from_pid(child.id()).unwrap();
         (child, process)
     }
 
     #[tokio::test]
-    async fn who_does_not_stop_in_time_is_killed_and_who_is_paused_stops() {
+    async fn a_slow_process_is_killed_and_a_paused_one_stops_gracefully() {
         let stubborn = "trap '' TERM; echo; while :; do sleep 0.05; done";
         let (mut stubborn, one) = shell(stubborn);
         let (mut paused, two) = shell("trap 'exit 0' TERM; echo; while :; do sleep 0.05; done");
         two.signal(Signal::STOP).unwrap();
-        while two.life() != Life::Paused {
+        while two.state() != ProcessState::Paused {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let two_ends = stop(&[two], STOP_WITHIN).await.unwrap();
-        assert_eq!(two_ends, [End::Stopped]);
+        let two_ends = stop(&[two], STOP_TIMEOUT).await.unwrap();
+        assert_eq!(two_ends, [StopResult::Stopped]);
         let one_ends = stop(&[one], Duration::from_millis(50)).await.unwrap();
-        assert_eq!(one_ends, [End::Killed]);
+        assert_eq!(one_ends, [StopResult::Killed]);
         assert_eq!(paused.wait().unwrap().code(), Some(0));
         stubborn.wait().unwrap();
     }
 
     #[test]
-    fn only_what_is_ours_is_removed() {
+    fn only_the_clusters_own_files_are_removed() {
         let folder = tempfile::tempdir().unwrap();
-        let home = Home::new(folder.path().join("cluster"));
-        let cluster = Cluster::new(2, 9092);
+        let home = ClusterDir::new(folder.path().join("cluster"));
+        let cluster = LocalCluster::new(2, 9092);
         fs::create_dir_all(home.data(1)).unwrap();
         state::write(&home, &cluster).unwrap();
         let theirs = home.path().join("node-7");

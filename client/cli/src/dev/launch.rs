@@ -15,25 +15,25 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use clap::Args;
 use logctl_common::failure::{Exit, Failure};
 
-use super::layout::{Home, local};
+use super::layout::{ClusterDir, loopback_address};
 use super::process::Process;
 use super::secure;
 use super::settings;
-use super::state::{Cluster, Node};
+use super::state::{LocalCluster, LocalNode};
 
 /// Limits on the end of a broker's log that is shown to explain why it exited.
-const LAST_WORDS_LINES: usize = 10;
-const LAST_WORDS_BYTES: u64 = 16 << 10;
+const LOG_TAIL_LINES: usize = 10;
+const LOG_TAIL_BYTES: u64 = 16 << 10;
 
 /// Where `logd` is.
 #[derive(Debug, Args)]
-pub struct Binary {
+pub struct LogdBinary {
     /// Path to the logd executable [default: next to logctl, then in PATH]
     #[arg(long, value_name = "FILE", env = "LOGCTL_LOGD")]
     logd: Option<PathBuf>,
 }
 
-impl Binary {
+impl LogdBinary {
     /// # Errors
     /// If it is not found.
     pub fn find(&self) -> Result<PathBuf, Failure> {
@@ -45,7 +45,7 @@ impl Binary {
         }
         let beside = env::current_exe()
             .ok()
-            .and_then(|us| Some(us.parent()?.join("logd")));
+            .and_then(|current_exe| Some(current_exe.parent()?.join("logd")));
         let path = env::var_os("PATH").unwrap_or_default();
         let in_path = env::split_paths(&path).map(|folder| folder.join("logd"));
         let mut candidates = beside.into_iter().chain(in_path);
@@ -60,11 +60,11 @@ impl Binary {
 
 /// # Errors
 /// If a port is in use.
-pub fn check_ports(nodes: &[&Node]) -> Result<(), Failure> {
+pub fn check_ports(nodes: &[&LocalNode]) -> Result<(), Failure> {
     for node in nodes {
         for (name, port) in node.ports.named() {
-            if let Err(error) = TcpListener::bind(local(port)) {
-                let address = local(port);
+            if let Err(error) = TcpListener::bind(loopback_address(port)) {
+                let address = loopback_address(port);
                 let message = match error.kind() {
                     io::ErrorKind::AddrInUse => format!("{address} is in use"),
                     _ => format!("cannot listen on {address}: {error}"),
@@ -79,7 +79,7 @@ pub fn check_ports(nodes: &[&Node]) -> Result<(), Failure> {
 
 /// A broker that we have started.
 #[derive(Debug)]
-pub struct Started {
+pub struct StartedBroker {
     pub node: u16,
     pub admin_port: u16,
     pub process: Process,
@@ -89,41 +89,41 @@ pub struct Started {
     log_bytes_before: u64,
 }
 
-impl Started {
+impl StartedBroker {
     /// Returns the failure to report if the broker has exited.
-    pub fn ended(&mut self) -> Option<Failure> {
+    pub fn exit_failure(&mut self) -> Option<Failure> {
         let status = self.child.try_wait().ok()??;
-        Some(self.ended_with(status))
+        Some(self.failure_for_status(status))
     }
 
-    fn ended_with(&self, status: ExitStatus) -> Failure {
+    fn failure_for_status(&self, status: ExitStatus) -> Failure {
         let (node, log) = (self.node, self.log.display());
-        let words = last_words(&self.log, self.log_bytes_before).unwrap_or_default();
-        let message = match words.is_empty() {
+        let tail = log_tail(&self.log, self.log_bytes_before).unwrap_or_default();
+        let message = match tail.is_empty() {
             true => {
                 format!("node {node} exited during startup ({status}) without writing to {log}")
             }
             false => format!(
-                "node {node} exited during startup ({status}); last lines of {log}:\n{words}"
+                "node {node} exited during startup ({status}); last lines of {log}:\n{tail}"
             ),
         };
         Failure::new(Exit::Failed, message)
     }
 }
 
-fn last_words(log: &Path, from: u64) -> io::Result<String> {
+fn log_tail(log: &Path, from: u64) -> io::Result<String> {
     let mut file = File::open(log)?;
     let end = file.metadata()?.len();
     file.seek(SeekFrom::Start(
-        from.max(end.saturating_sub(LAST_WORDS_BYTES)),
+        from.max(end.saturating_sub(LOG_TAIL_BYTES)),
     ))?;
     let mut bytes = Vec::new();
-    file.take(LAST_WORDS_BYTES).read_to_end(&mut bytes)?;
+    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
     let lines: Vec<&str> = text.lines().collect();
     let last = lines
         .iter()
-        .skip(lines.len().saturating_sub(LAST_WORDS_LINES));
+        .skip(lines.len().saturating_sub(LOG_TAIL_LINES));
     Ok(last
         .map(|line| format!("    {line}"))
         .collect::<Vec<_>>()
@@ -131,23 +131,28 @@ fn last_words(log: &Path, from: u64) -> io::Result<String> {
 }
 
 /// A broker's arguments. With `bootstrap` it is its own only seed, and so creates the cluster without waiting for the others.
-fn arguments(home: &Path, cluster: &Cluster, node: &Node, bootstrap: bool) -> Vec<String> {
+fn arguments(
+    home: &Path,
+    cluster: &LocalCluster,
+    node: &LocalNode,
+    bootstrap: bool,
+) -> Vec<String> {
     let mut arguments = vec![
         "--data-dir".to_owned(),
         home.to_string_lossy().into_owned(),
         "--kafka-addr".to_owned(),
-        local(node.ports.kafka),
+        loopback_address(node.ports.kafka),
         "--admin-addr".to_owned(),
-        local(node.ports.admin),
+        loopback_address(node.ports.admin),
         "--rpc-addr".to_owned(),
-        local(node.ports.rpc),
+        loopback_address(node.ports.rpc),
     ];
     if node.witness {
         arguments.push("--witness".to_owned());
     }
     if cluster.nodes.len() > 1 {
         let seeds = match bootstrap {
-            true => local(node.ports.rpc),
+            true => loopback_address(node.ports.rpc),
             false => cluster.seeds(),
         };
         arguments.extend(["--seed".to_owned(), seeds]);
@@ -160,26 +165,27 @@ fn arguments(home: &Path, cluster: &Cluster, node: &Node, bootstrap: bool) -> Ve
 /// # Errors
 /// If its directory, its log file or its process cannot be created.
 pub fn spawn(
-    home: &Home,
+    home: &ClusterDir,
     logd: &Path,
-    cluster: &Cluster,
-    node: &Node,
+    cluster: &LocalCluster,
+    node: &LocalNode,
     bootstrap: bool,
-) -> Result<Started, Failure> {
+) -> Result<StartedBroker, Failure> {
     let (number, log) = (node.node, home.log(node.node));
-    let cannot = |error: io::Error| Failure::io(&format!("cannot start node {number}"), &error);
-    fs::create_dir_all(home.node(number)).map_err(cannot)?;
+    let start_failure =
+        |error: io::Error| Failure::io(&format!("cannot start node {number}"), &error);
+    fs::create_dir_all(home.node(number)).map_err(start_failure)?;
     let out = OpenOptions::new()
         .create(true)
         .append(true)
         .open(&log)
-        .map_err(cannot)?;
-    let log_bytes_before = out.metadata().map_err(cannot)?.len();
+        .map_err(start_failure)?;
+    let log_bytes_before = out.metadata().map_err(start_failure)?.len();
     // Absolute, so that a list of processes shows which cluster it belongs to.
     let data = fs::canonicalize(home.node(number))
-        .map_err(cannot)?
+        .map_err(start_failure)?
         .join("data");
-    let mut command = Command::new(env::current_exe().map_err(cannot)?);
+    let mut command = Command::new(env::current_exe().map_err(start_failure)?);
     command
         .args(["dev", "detached", "--"])
         .arg(logd)
@@ -189,20 +195,20 @@ pub fn spawn(
         command.envs(secure::settings(home, number)?);
     }
     if let Some(port) = node.ports.zookeeper {
-        command.env("LOGD_ZOOKEEPER__LISTEN", local(port));
+        command.env("LOGD_ZOOKEEPER__LISTEN", loopback_address(port));
     }
     if let Some(port) = node.ports.schema_registry {
-        command.env("LOGD_SCHEMA_REGISTRY__LISTEN", local(port));
+        command.env("LOGD_SCHEMA_REGISTRY__LISTEN", loopback_address(port));
     }
     if let Some(port) = node.ports.s3 {
         command.envs(super::s3::settings(home, port)?);
     }
     command
         .stdin(Stdio::null())
-        .stdout(out.try_clone().map_err(cannot)?)
+        .stdout(out.try_clone().map_err(start_failure)?)
         .stderr(out);
-    let mut child = command.spawn().map_err(cannot)?;
-    let Some(process) = Process::of(child.id()) else {
+    let mut child = command.spawn().map_err(start_failure)?;
+    let Some(process) = Process::from_pid(child.id()) else {
         // Without its pid and start time, no later command could stop it.
         child.kill().ok();
         let message = format!(
@@ -212,7 +218,7 @@ pub fn spawn(
         return Err(Failure::new(Exit::Failed, message));
     };
     let admin_port = node.ports.admin;
-    Ok(Started {
+    Ok(StartedBroker {
         node: number,
         admin_port,
         process,
@@ -224,14 +230,14 @@ pub fn spawn(
 
 /// A program and its arguments.
 #[derive(Debug, Args)]
-pub struct Detached {
+pub struct DetachedCommand {
     #[arg(required = true, last = true, value_name = "PROGRAM")]
     program: Vec<std::ffi::OsString>,
 }
 
 /// Leaves the terminal's session, so that neither Ctrl-C nor a hangup reaches the broker, and
 /// replaces this process with the broker. Returns only on failure.
-pub fn become_broker(detached: &Detached) -> Failure {
+pub fn exec_detached(detached: &DetachedCommand) -> Failure {
     let Some((program, arguments)) = detached.program.split_first() else {
         return Failure::usage("which program?");
     };
@@ -247,29 +253,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_are_for_brokers_that_have_others() {
-        let alone = Cluster::new(1, 9092);
-        let told = arguments(Path::new("/d"), &alone, &alone.nodes[0], false).join(" ");
+    fn only_a_cluster_of_several_brokers_gets_seeds() {
+        let alone = LocalCluster::new(1, 9092);
+        let command_line = arguments(Path::new("/d"), &alone, &alone.nodes[0], false).join(" ");
         assert_eq!(
-            told,
+            command_line,
             "--data-dir /d --kafka-addr 127.0.0.1:9092 --admin-addr 127.0.0.1:9644 --rpc-addr 127.0.0.1:9645"
         );
-        let three = Cluster::new(3, 9092);
-        let told = arguments(Path::new("/d"), &three, &three.nodes[1], false).join(" ");
-        assert!(told.contains("--rpc-addr 127.0.0.1:9655"), "{told}");
+        let three = LocalCluster::new(3, 9092);
+        let command_line = arguments(Path::new("/d"), &three, &three.nodes[1], false).join(" ");
         assert!(
-            told.ends_with("--seed 127.0.0.1:9645,127.0.0.1:9655,127.0.0.1:9665"),
-            "{told}"
+            command_line.contains("--rpc-addr 127.0.0.1:9655"),
+            "{command_line}"
+        );
+        assert!(
+            command_line.ends_with("--seed 127.0.0.1:9645,127.0.0.1:9655,127.0.0.1:9665"),
+            "{command_line}"
         );
     }
 
     #[test]
-    fn a_taken_port_is_named_with_whom_it_is_for() {
+    fn a_port_in_use_is_reported_with_its_node_and_purpose() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut cluster = Cluster::new(1, 9092);
+        let mut cluster = LocalCluster::new(1, 9092);
         cluster.nodes[0].ports.kafka = taken.local_addr().unwrap().port();
         let failure = check_ports(&[&cluster.nodes[0]]).unwrap_err();
-        let Failure::Told { message, .. } = failure else {
+        let Failure::Reported { message, .. } = failure else {
             panic!("it is told");
         };
         assert!(
@@ -279,17 +288,17 @@ mod tests {
     }
 
     #[test]
-    fn last_words_are_those_of_this_life() {
+    fn the_log_tail_covers_only_the_current_start() {
         let log = tempfile::NamedTempFile::new().unwrap();
-        let said: String = (1..=30).map(|n| format!("line {n}\n")).collect();
-        fs::write(log.path(), &said).unwrap();
-        let words = last_words(log.path(), 0).unwrap();
+        let logged: String = (1..=30).map(|n| format!("line {n}\n")).collect();
+        fs::write(log.path(), &logged).unwrap();
+        let tail = log_tail(log.path(), 0).unwrap();
         assert!(
-            words.starts_with("    line 21\n") && words.ends_with("line 30"),
-            "{words}"
+            tail.starts_with("    line 21\n") && tail.ends_with("line 30"),
+            "{tail}"
         );
-        assert_eq!(last_words(log.path(), said.len() as u64).unwrap(), "");
-        let since = said.len() as u64 - "line 30\n".len() as u64;
-        assert_eq!(last_words(log.path(), since).unwrap(), "    line 30");
+        assert_eq!(log_tail(log.path(), logged.len() as u64).unwrap(), "");
+        let since = logged.len() as u64 - "line 30\n".len() as u64;
+        assert_eq!(log_tail(log.path(), since).unwrap(), "    line 30");
     }
 }

@@ -28,11 +28,11 @@ const SCHEMA_REGISTRY_PORT: u16 = 8081;
 
 /// The offset from the first broker's Kafka port to its admin port, and the step between the
 /// brokers' admin ports.
-const ADMIN_DISTANCE: u16 = 9644 - KAFKA_PORT;
-const ADMIN_STEP: u16 = 10;
+const ADMIN_PORT_OFFSET: u16 = 9644 - KAFKA_PORT;
+const ADMIN_PORT_STEP: u16 = 10;
 
 /// The highest value of `--base-port` for which the last broker's ports still fit in 16 bits.
-pub const BASE_PORT_MAX: u16 = u16::MAX - ADMIN_DISTANCE - ADMIN_STEP * NODES_MAX;
+pub const BASE_PORT_MAX: u16 = u16::MAX - ADMIN_PORT_OFFSET - ADMIN_PORT_STEP * NODES_MAX;
 
 /// What a broker listens on, all on loopback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,8 +54,8 @@ pub struct Ports {
 impl Ports {
     /// The ports of broker `node`, counted from 1. If `base` is 9092, the first broker has 9092,
     /// 9644 and 9645, and the second 9093, 9654 and 9655.
-    pub fn of(base: u16, node: u16) -> Ports {
-        let admin = base + ADMIN_DISTANCE + ADMIN_STEP * (node - 1);
+    pub fn for_node(base: u16, node: u16) -> Ports {
+        let admin = base + ADMIN_PORT_OFFSET + ADMIN_PORT_STEP * (node - 1);
         Ports {
             kafka: base + (node - 1),
             admin,
@@ -69,7 +69,7 @@ impl Ports {
     /// Like [`Ports::for_node`], plus a ZooKeeper port: from 2181 on if `base` is 9092, otherwise
     /// the one after the RPC port.
     pub fn with_zookeeper(base: u16, node: u16) -> Ports {
-        let ports = Ports::of(base, node);
+        let ports = Ports::for_node(base, node);
         let zookeeper = match base {
             KAFKA_PORT => ZOOKEEPER_PORT + (node - 1),
             _ => ports.rpc + 1,
@@ -84,7 +84,7 @@ impl Ports {
     pub fn s3_port(base: u16, node: u16) -> u16 {
         match base {
             KAFKA_PORT => S3_PORT + (node - 1),
-            _ => Ports::of(base, node).rpc + 2,
+            _ => Ports::for_node(base, node).rpc + 2,
         }
     }
 
@@ -92,7 +92,7 @@ impl Ports {
     pub fn schema_registry_port(base: u16, node: u16) -> u16 {
         match base {
             KAFKA_PORT => SCHEMA_REGISTRY_PORT + (node - 1),
-            _ => Ports::of(base, node).rpc + 3,
+            _ => Ports::for_node(base, node).rpc + 3,
         }
     }
 
@@ -118,20 +118,20 @@ impl Ports {
 pub const LOOPBACK: &str = "127.0.0.1";
 
 /// Formats a loopback address as `host:port`.
-pub fn local(port: u16) -> String {
+pub fn loopback_address(port: u16) -> String {
     format!("{LOOPBACK}:{port}")
 }
 
 /// The directory of a local cluster, as the user specified it.
 #[derive(Clone, Debug)]
-pub struct Home(PathBuf);
+pub struct ClusterDir(PathBuf);
 
 /// The default cluster directory.
-pub const HOME: &str = "./.logd";
+pub const DEFAULT_DIR: &str = "./.logd";
 
-impl Home {
-    pub fn new(path: PathBuf) -> Home {
-        Home(path)
+impl ClusterDir {
+    pub fn new(path: PathBuf) -> ClusterDir {
+        ClusterDir(path)
     }
 
     pub fn path(&self) -> &Path {
@@ -187,14 +187,14 @@ impl Home {
 
     /// Formats a `logctl dev` command for this cluster, for use in a hint.
     pub fn command(&self, words: &str) -> String {
-        match self.0 == Path::new(HOME) {
+        match self.0 == Path::new(DEFAULT_DIR) {
             true => format!("logctl dev {words}"),
             false => format!("logctl dev {words} --dir {}", self.0.display()),
         }
     }
 }
 
-impl fmt::Display for Home {
+impl fmt::Display for ClusterDir {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.display().fmt(f)
     }
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn three_brokers_have_the_ports_that_the_documents_name() {
-        let ports = [1, 2, 3].map(|node| Ports::of(KAFKA_PORT, node));
+        let ports = [1, 2, 3].map(|node| Ports::for_node(KAFKA_PORT, node));
         assert_eq!(ports.map(|p| p.kafka), [9092, 9093, 9094]);
         assert_eq!(ports.map(|p| p.admin), [9644, 9654, 9664]);
         assert_eq!(ports.map(|p| p.rpc), [9645, 9655, 9665]);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_ports_of_a_cluster_meet_and_the_highest_exists() {
+    fn ports_never_collide_or_overflow() {
         for base in [1, KAFKA_PORT, BASE_PORT_MAX] {
             let all = (1..=NODES_MAX).flat_map(|node| Ports::with_zookeeper(base, node).named());
             let s3 = (1..=NODES_MAX).map(|node| Ports::s3_port(base, node));
@@ -232,8 +232,11 @@ mod tests {
 
     #[test]
     fn a_hint_names_the_folder_unless_it_is_the_usual_one() {
-        assert_eq!(Home::new(HOME.into()).command("down"), "logctl dev down");
-        let other = Home::new("/tmp/x".into());
+        assert_eq!(
+            ClusterDir::new(DEFAULT_DIR.into()).command("down"),
+            "logctl dev down"
+        );
+        let other = ClusterDir::new("/tmp/x".into());
         assert_eq!(other.command("down"), "logctl dev down --dir /tmp/x");
     }
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Format, Out};
+use logctl_common::output::{Format, OutputWriter};
 use logctl_common::signals::{Signals, reader_gone};
 use serde::Serialize;
 
-use super::At;
-use super::layout::Home;
+use super::ClusterDirOption;
+use super::layout::ClusterDir;
 use super::state;
 
 const TAIL_BYTES_MAX: u64 = 4 << 20;
@@ -23,7 +23,7 @@ const TAIL_BYTES_MAX: u64 = 4 << 20;
 /// The maximum number of bytes read from one log before moving to the next.
 const CHUNK_BYTES: u64 = 256 << 10;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -36,7 +36,7 @@ pub struct Options {
     #[arg(short = 'n', long, value_name = "LINES", default_value_t = 50)]
     tail: usize,
     #[command(flatten)]
-    at: At,
+    at: ClusterDirOption,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,9 +53,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         None => cluster.nodes.iter().map(|node| node.node).collect(),
     };
     let several = nodes.len() > 1;
-    let mut logs: Vec<Log> = nodes
+    let mut logs: Vec<LogFile> = nodes
         .into_iter()
-        .map(|node| Log::new(&home, node))
+        .map(|node| LogFile::new(&home, node))
         .collect();
     for log in &mut logs {
         let last = log.read(|log| log.last(options.tail))?;
@@ -73,11 +73,11 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
 }
 
 /// Returns only on failure.
-async fn follow(out: Out, logs: &mut [Log], several: bool) -> Failure {
+async fn follow(out: OutputWriter, logs: &mut [LogFile], several: bool) -> Failure {
     loop {
         let mut read = 0;
         for log in logs.iter_mut() {
-            match log.read(Log::next) {
+            match log.read(LogFile::next) {
                 Ok(text) => {
                     read += text.len();
                     if let Err(failure) = print(out, log.node, several, &text) {
@@ -88,34 +88,34 @@ async fn follow(out: Out, logs: &mut [Log], several: bool) -> Failure {
             }
         }
         if read == 0 {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// One broker's log, and how far it was read.
 #[derive(Debug)]
-struct Log {
+struct LogFile {
     node: u16,
     path: std::path::PathBuf,
-    read_to: u64,
+    position: u64,
 }
 
-impl Log {
-    fn new(home: &Home, node: u16) -> Log {
-        Log {
+impl LogFile {
+    fn new(home: &ClusterDir, node: u16) -> LogFile {
+        LogFile {
             node,
             path: home.log(node),
-            read_to: 0,
+            position: 0,
         }
     }
 
     /// A broker that never started has no log, which is no failure.
     fn read(
         &mut self,
-        how: impl FnOnce(&mut Log) -> io::Result<String>,
+        read_with: impl FnOnce(&mut LogFile) -> io::Result<String>,
     ) -> Result<String, Failure> {
-        match how(self) {
+        match read_with(self) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
             Err(error) => Err(Failure::io(
                 &format!("cannot read {}", self.path.display()),
@@ -128,8 +128,8 @@ impl Log {
     /// Returns the last lines of the file.
     fn last(&mut self, lines: usize) -> io::Result<String> {
         let end = File::open(&self.path)?.metadata()?.len();
-        self.read_to = end.saturating_sub(TAIL_BYTES_MAX);
-        let from = self.read_to;
+        self.position = end.saturating_sub(TAIL_BYTES_MAX);
+        let from = self.position;
         let text = self.whole_lines(TAIL_BYTES_MAX)?;
         let mut all: Vec<&str> = text.split_inclusive('\n').collect();
         if from > 0 && !all.is_empty() {
@@ -142,16 +142,16 @@ impl Log {
     /// Returns the lines that were appended since the last read.
     fn next(&mut self) -> io::Result<String> {
         let end = File::open(&self.path)?.metadata()?.len();
-        if end < self.read_to {
+        if end < self.position {
             // The file was truncated.
-            self.read_to = 0;
+            self.position = 0;
         }
         self.whole_lines(CHUNK_BYTES)
     }
 
     fn whole_lines(&mut self, bytes_max: u64) -> io::Result<String> {
         let mut file = File::open(&self.path)?;
-        file.seek(SeekFrom::Start(self.read_to))?;
+        file.seek(SeekFrom::Start(self.position))?;
         let mut bytes = Vec::new();
         file.take(bytes_max).read_to_end(&mut bytes)?;
         let whole = bytes
@@ -164,12 +164,12 @@ impl Log {
         } else {
             whole
         };
-        self.read_to += length as u64;
+        self.position += length as u64;
         Ok(String::from_utf8_lossy(&bytes[..length]).into_owned())
     }
 }
 
-fn print(out: Out, node: u16, several: bool, text: &str) -> Result<(), Failure> {
+fn print(out: OutputWriter, node: u16, several: bool, text: &str) -> Result<(), Failure> {
     let mut shown = String::new();
     for line in text.lines() {
         match out.format {
@@ -199,8 +199,8 @@ mod tests {
     #[test]
     fn the_last_lines_and_then_what_comes_in_whole_lines() {
         let folder = tempfile::tempdir().unwrap();
-        let home = Home::new(folder.path().to_owned());
-        let mut log = Log::new(&home, 1);
+        let home = ClusterDir::new(folder.path().to_owned());
+        let mut log = LogFile::new(&home, 1);
         assert_eq!(log.read(|log| log.last(2)).unwrap(), "", "it never started");
         fs::create_dir(home.node(1)).unwrap();
         fs::write(home.log(1), "1\n2\n3\n4").unwrap();

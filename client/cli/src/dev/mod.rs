@@ -25,7 +25,7 @@ mod up;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use layout::{HOME, Home};
+use layout::{ClusterDir, DEFAULT_DIR};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 
@@ -35,7 +35,7 @@ pub enum Action {
     Up(up::Options),
     /// Show which brokers are up
     #[command(visible_alias = "ps")]
-    Status(At),
+    Status(ClusterDirOption),
     /// Print the brokers' logs
     Logs(logs::Options),
     /// Add a broker or a witness to a running cluster
@@ -48,20 +48,20 @@ pub enum Action {
     Down(down::Options),
     /// Become a broker in a session of its own
     #[command(hide = true)]
-    Detached(launch::Detached),
+    Detached(launch::DetachedCommand),
 }
 
 /// Which cluster.
 #[derive(Debug, Args)]
-pub struct At {
+pub struct ClusterDirOption {
     /// Cluster directory for data, logs and process state
-    #[arg(long, value_name = "DIR", default_value = HOME)]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
     dir: PathBuf,
 }
 
-impl At {
-    fn home(&self) -> Home {
-        Home::new(self.dir.clone())
+impl ClusterDirOption {
+    fn home(&self) -> ClusterDir {
+        ClusterDir::new(self.dir.clone())
     }
 }
 
@@ -74,6 +74,6 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         Action::Start(options) => control::start(context, options).await,
         Action::Kill(options) => control::kill(context, options).await,
         Action::Down(options) => down::run(context, options).await,
-        Action::Detached(command) => Err(launch::become_broker(&command)),
+        Action::Detached(command) => Err(launch::exec_detached(&command)),
     }
 }

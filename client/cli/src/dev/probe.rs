@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use logd_client_tools::properties::http::{StatusCode, probe};
 
-use super::layout::local;
+use super::layout::loopback_address;
 
 /// The response is one line served from memory, so a healthy broker needs far less.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -16,19 +16,19 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub enum Readiness {
     Ready,
     /// The broker's status line, such as `recovering 3/9 partitions`.
-    NotYet(String),
-    Silent,
+    NotReady(String),
+    NoResponse,
 }
 
 pub async fn readiness(admin_port: u16) -> Readiness {
-    match probe(&local(admin_port), "/readyz", TIMEOUT).await {
+    match probe(&loopback_address(admin_port), "/readyz", TIMEOUT).await {
         Ok((StatusCode::OK, _)) => Readiness::Ready,
-        Ok((_, line)) => Readiness::NotYet(line),
-        Err(_) => Readiness::Silent,
+        Ok((_, line)) => Readiness::NotReady(line),
+        Err(_) => Readiness::NoResponse,
     }
 }
 
 pub async fn has_console(admin_port: u16) -> bool {
-    let response = probe(&local(admin_port), "/console", TIMEOUT).await;
+    let response = probe(&loopback_address(admin_port), "/console", TIMEOUT).await;
     matches!(response, Ok((StatusCode::SEE_OTHER, _)))
 }

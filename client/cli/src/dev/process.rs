@@ -11,7 +11,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
 
 /// How often to check whether a process has exited.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
@@ -23,44 +23,44 @@ pub struct Process {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
-    Runs,
+pub enum ProcessState {
+    Running,
     /// Stopped by a signal until another one resumes it.
     Paused,
-    Gone,
+    Exited,
 }
 
 /// The fields that are needed from `/proc/PID/stat`.
-struct Stat {
+struct ProcStat {
     state: char,
     threads: u32,
     started_ticks: u64,
 }
 
-impl Stat {
-    fn life(&self) -> Life {
+impl ProcStat {
+    fn process_state(&self) -> ProcessState {
         match self.state {
             // The first thread has ended, and others still hold files and ports.
-            'Z' if self.threads > 1 => Life::Runs,
+            'Z' if self.threads > 1 => ProcessState::Running,
             // The process has exited but was not reaped. In a container without an init process it
             // never is.
-            'Z' | 'X' | 'x' => Life::Gone,
-            'T' | 't' => Life::Paused,
-            _ => Life::Runs,
+            'Z' | 'X' | 'x' => ProcessState::Exited,
+            'T' | 't' => ProcessState::Paused,
+            _ => ProcessState::Running,
         }
     }
 }
 
-fn stat(pid: i32) -> Option<Stat> {
+fn stat(pid: i32) -> Option<ProcStat> {
     parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
 /// The second field is the program's name in parentheses, and may itself contain some, so parsing
 /// starts after the last one.
-fn parse_stat(line: &str) -> Option<Stat> {
+fn parse_stat(line: &str) -> Option<ProcStat> {
     let (_, rest) = line.rsplit_once(") ")?;
     let mut fields = rest.split_whitespace();
-    Some(Stat {
+    Some(ProcStat {
         state: fields.next()?.chars().next()?,
         threads: fields.nth(16)?.parse().ok()?,
         started_ticks: fields.nth(1)?.parse().ok()?,
@@ -74,7 +74,7 @@ fn boot() -> Option<String> {
 
 impl Process {
     /// Identifies a process that was just started and has not been reaped.
-    pub fn of(pid: u32) -> Option<Process> {
+    pub fn from_pid(pid: u32) -> Option<Process> {
         let pid = i32::try_from(pid).ok()?;
         Some(Process {
             pid,
@@ -83,14 +83,14 @@ impl Process {
         })
     }
 
-    pub fn life(&self) -> Life {
+    pub fn state(&self) -> ProcessState {
         let stat = stat(self.pid).filter(|now| now.started_ticks == self.started_ticks);
         let stat = stat.filter(|_| boot().as_ref() == Some(&self.boot));
-        stat.map_or(Life::Gone, |stat| stat.life())
+        stat.map_or(ProcessState::Exited, |stat| stat.process_state())
     }
 
-    pub fn is_gone(&self) -> bool {
-        self.life() == Life::Gone
+    pub fn has_exited(&self) -> bool {
+        self.state() == ProcessState::Exited
     }
 
     /// `None` if it cannot be determined.
@@ -113,7 +113,7 @@ impl Process {
         let sent = pidfd_open(pid, PidfdFlags::empty()).and_then(|handle| {
             // A pidfd always refers to the process for which it was opened. Checking the identity
             // after opening it therefore rules out pid reuse.
-            match self.is_gone() {
+            match self.has_exited() {
                 true => Ok(()),
                 false => pidfd_send_signal(&handle, signal),
             }
@@ -125,13 +125,13 @@ impl Process {
     }
 
     /// Waits for the process to exit. Returns false if it still runs after `time`.
-    pub async fn ends_within(&self, time: Duration) -> bool {
-        let begun = Instant::now();
-        while !self.is_gone() {
-            if begun.elapsed() >= time {
+    pub async fn exits_within(&self, time: Duration) -> bool {
+        let started_at = Instant::now();
+        while !self.has_exited() {
+            if started_at.elapsed() >= time {
                 return false;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         true
     }
@@ -155,29 +155,29 @@ mod tests {
     fn a_process_has_ended_when_its_last_thread_has() {
         let life = |state, threads| {
             let started_ticks = 1;
-            let stat = Stat {
+            let stat = ProcStat {
                 state,
                 threads,
                 started_ticks,
             };
-            stat.life()
+            stat.process_state()
         };
-        assert_eq!(life('Z', 2), Life::Runs);
-        assert_eq!(life('Z', 1), Life::Gone);
+        assert_eq!(life('Z', 2), ProcessState::Running);
+        assert_eq!(life('Z', 1), ProcessState::Exited);
     }
 
     #[tokio::test]
     async fn a_process_is_paused_goes_on_and_ends() {
         let mut child = Command::new("sleep").arg("600").spawn().unwrap();
-        let process = Process::of(child.id()).unwrap();
-        assert_eq!(process.life(), Life::Runs);
+        let process = Process::from_pid(child.id()).unwrap();
+        assert_eq!(process.state(), ProcessState::Running);
         assert!(process.uptime().unwrap() < Duration::from_secs(600));
         process.signal(Signal::STOP).unwrap();
-        while process.life() != Life::Paused {
-            tokio::time::sleep(LOOK_EVERY).await;
+        while process.state() != ProcessState::Paused {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         process.signal(Signal::KILL).unwrap();
-        assert!(process.ends_within(Duration::from_secs(60)).await);
+        assert!(process.exits_within(Duration::from_secs(60)).await);
         // The process is a zombie, which counts as exited. Signalling it is not an error.
         process.signal(Signal::TERM).unwrap();
         child.wait().unwrap();
@@ -185,8 +185,8 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_somebody_else_has_now_is_not_touched() {
-        let us = Process::of(std::process::id()).unwrap();
+    fn a_reused_pid_is_not_signalled() {
+        let us = Process::from_pid(std::process::id()).unwrap();
         let before = Process {
             started_ticks: us.started_ticks - 1,
             ..us.clone()
@@ -196,7 +196,7 @@ mod tests {
             ..us
         };
         for gone in [before, earlier] {
-            assert!(gone.is_gone());
+            assert!(gone.has_exited());
             // If the signal were delivered, it would kill this test.
             gone.signal(Signal::KILL).unwrap();
         }

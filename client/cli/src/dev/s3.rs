@@ -8,22 +8,22 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use logctl_common::failure::Failure;
 use tonic::Code;
 
-use super::layout::{ADMIN, Home, local};
+use super::layout::{ADMIN, ClusterDir, loopback_address};
 use super::secure;
-use super::state::Cluster;
+use super::state::LocalCluster;
 use crate::ca;
 use crate::object::connect::DEFAULT_REGION;
-use crate::operator::{Operator, Refused};
+use crate::operator::{OperatorClient, RpcError};
 use crate::security::shell_quoted;
 use crate::user::key;
 
 /// The user of the access key in an unsecured cluster.
 const USER: &str = "dev";
 
-const RETRY_EVERY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A broker's environment. Creates the key file if the cluster has none.
-pub fn settings(home: &Home, port: u16) -> Result<[(&'static str, String); 2], Failure> {
+pub fn settings(home: &ClusterDir, port: u16) -> Result<[(&'static str, String); 2], Failure> {
     let file = home.s3_key_file();
     if !file.exists() {
         let mut secret = [0; 32];
@@ -32,28 +32,28 @@ pub fn settings(home: &Home, port: u16) -> Result<[(&'static str, String); 2], F
         ca::write_key(&file, &(BASE64_STANDARD.encode(secret) + "\n"), false)?;
     }
     Ok([
-        ("LOGD_S3__LISTEN", local(port)),
+        ("LOGD_S3__LISTEN", loopback_address(port)),
         ("LOGD_S3__KEY_FILE", secure::absolute(&file)?),
     ])
 }
 
 /// Returns the shell command that sets up S3 clients, and saves it. `None` if the cluster has no S3 ports.
 pub async fn environment(
-    home: &Home,
-    cluster: &Cluster,
-    within: Duration,
+    home: &ClusterDir,
+    cluster: &LocalCluster,
+    timeout: Duration,
 ) -> Result<Option<String>, Failure> {
     let Some(endpoints) = cluster.s3() else {
         return Ok(None);
     };
-    let (id, secret) = access_key(home, cluster, within).await?;
+    let (id, secret) = access_key(home, cluster, timeout).await?;
     let endpoint = endpoints.split(',').next().unwrap_or_default();
     let mut command = format!(
         "export AWS_ENDPOINT_URL={endpoint} AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={secret} \
          AWS_REGION={DEFAULT_REGION} AWS_DEFAULT_REGION={DEFAULT_REGION}"
     );
     if cluster.secure {
-        let authority = secure::absolute(&home.pki().join(ca::AUTHORITY))?;
+        let authority = secure::absolute(&home.pki().join(ca::CA_CERTIFICATE))?;
         command += &format!(" AWS_CA_BUNDLE={}", shell_quoted(&authority));
     }
     ca::write_key(&home.s3_environment(), &format!("{command}\n"), true)?;
@@ -62,9 +62,9 @@ pub async fn environment(
 
 /// The saved key if the cluster still has it, otherwise a new one.
 async fn access_key(
-    home: &Home,
-    cluster: &Cluster,
-    within: Duration,
+    home: &ClusterDir,
+    cluster: &LocalCluster,
+    timeout: Duration,
 ) -> Result<(String, String), Failure> {
     let saved = fs::read_to_string(home.s3_environment()).unwrap_or_default();
     let value = |name| {
@@ -77,9 +77,13 @@ async fn access_key(
         true => format!("CN={ADMIN}"),
         false => USER.to_owned(),
     };
-    let addresses = cluster.nodes.iter().map(|node| local(node.ports.rpc));
-    let begun = Instant::now();
-    let mut operator = Operator::at(addresses.collect(), within, secure::tls(home, cluster)?);
+    let addresses = cluster
+        .nodes
+        .iter()
+        .map(|node| loopback_address(node.ports.rpc));
+    let started = Instant::now();
+    let mut operator =
+        OperatorClient::with_addresses(addresses.collect(), timeout, secure::tls(home, cluster)?);
     loop {
         let attempt = async {
             let known = key::list(&mut operator, Some(&user)).await?;
@@ -87,15 +91,15 @@ async fn access_key(
                 Some((id, secret)) => Ok((id.to_owned(), secret.to_owned())),
                 None => {
                     let (key, secret) = key::create(&mut operator, &user).await?;
-                    Ok::<_, Refused>((key.access_key_id, secret))
+                    Ok::<_, RpcError>((key.access_key_id, secret))
                 }
             }
         };
         match attempt.await {
-            Err(Refused {
+            Err(RpcError {
                 code: Some(Code::Unavailable),
                 ..
-            }) if begun.elapsed() < within => tokio::time::sleep(RETRY_EVERY).await,
+            }) if started.elapsed() < timeout => tokio::time::sleep(RETRY_INTERVAL).await,
             Err(refused) => {
                 let hint = format!("the brokers are running; see `{}`", home.command("logs"));
                 return Err(Failure::from(refused).hint(hint));

@@ -9,8 +9,8 @@ use std::path::Path;
 use logctl_common::failure::{Exit, Failure};
 use logd_client_core::Tls;
 
-use super::layout::{ADMIN, Home, LOOPBACK};
-use super::state::Cluster;
+use super::layout::{ADMIN, ClusterDir, LOOPBACK};
+use super::state::LocalCluster;
 use crate::ca;
 
 /// A certificate and its key in one file, as Java wants them.
@@ -25,16 +25,16 @@ fn hosts() -> [String; 2] {
 }
 
 /// Issues the certificate of a broker that joins later.
-pub fn add_broker(home: &Home, node: u16) -> Result<(), Failure> {
-    ca::for_broker(&home.pki(), &broker(node), &hosts())
+pub fn add_broker(home: &ClusterDir, node: u16) -> Result<(), Failure> {
+    ca::issue_for_broker(&home.pki(), &broker(node), &hosts())
 }
 
 /// Creates certificates for all brokers and for the administrator, and the configuration file for
 /// Java clients.
-pub fn make(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
+pub fn create_files(home: &ClusterDir, cluster: &LocalCluster) -> Result<(), Failure> {
     let pki = home.pki();
     let brokers: Vec<String> = cluster.nodes.iter().map(|n| broker(n.node)).collect();
-    ca::for_cluster(&pki, &brokers, &hosts(), ADMIN)?;
+    ca::init_for_cluster(&pki, &brokers, &hosts(), ADMIN)?;
     let admin = home.admin();
     let key = ca::read(&admin.join(ca::KEY))?;
     let both = key + &ca::read(&admin.join(ca::CERTIFICATE))?;
@@ -45,7 +45,7 @@ pub fn make(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
 }
 
 fn properties(bootstrap: &str, pki: &Path) -> String {
-    let (keystore, authority) = (pki.join(ADMIN).join(KEYSTORE), pki.join(ca::AUTHORITY));
+    let (keystore, authority) = (pki.join(ADMIN).join(KEYSTORE), pki.join(ca::CA_CERTIFICATE));
     format!(
         "bootstrap.servers={bootstrap}\nsecurity.protocol=SSL\n\
          ssl.keystore.type=PEM\nssl.keystore.location={}\n\
@@ -56,7 +56,7 @@ fn properties(bootstrap: &str, pki: &Path) -> String {
 }
 
 /// The administrator's TLS configuration. `None` if the cluster is unsecured.
-pub fn tls(home: &Home, cluster: &Cluster) -> Result<Option<Tls>, Failure> {
+pub fn tls(home: &ClusterDir, cluster: &LocalCluster) -> Result<Option<Tls>, Failure> {
     if !cluster.secure {
         return Ok(None);
     }
@@ -68,13 +68,13 @@ pub fn tls(home: &Home, cluster: &Cluster) -> Result<Option<Tls>, Failure> {
 }
 
 /// The environment variables that secure a broker.
-pub fn settings(home: &Home, node: u16) -> Result<Vec<(&'static str, String)>, Failure> {
+pub fn settings(home: &ClusterDir, node: u16) -> Result<Vec<(&'static str, String)>, Failure> {
     let folder = absolute(&home.pki().join(broker(node)))?;
     let file = |name| format!("{folder}/{name}");
     Ok(vec![
         ("LOGD_TLS__CERT_FILE", file(ca::CERTIFICATE)),
         ("LOGD_TLS__KEY_FILE", file(ca::KEY)),
-        ("LOGD_TLS__CA_FILE", file(ca::AUTHORITY)),
+        ("LOGD_TLS__CA_FILE", file(ca::CA_CERTIFICATE)),
         ("LOGD_ADMIN__TLS", "true".to_owned()),
         (
             "LOGD_AUTH__MECHANISMS",
@@ -96,14 +96,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_cluster_has_files_for_brokers_logctl_and_java() {
+    fn a_secured_cluster_has_files_for_brokers_logctl_and_java() {
         let folder = tempfile::tempdir().unwrap();
-        let home = Home::new(folder.path().to_owned());
-        let mut cluster = Cluster::new(2, 9092);
+        let home = ClusterDir::new(folder.path().to_owned());
+        let mut cluster = LocalCluster::new(2, 9092);
         assert!(tls(&home, &cluster).unwrap().is_none());
         cluster.secure = true;
         assert!(tls(&home, &cluster).is_err());
-        make(&home, &cluster).unwrap();
+        create_files(&home, &cluster).unwrap();
         assert!(tls(&home, &cluster).unwrap().is_some());
         for (name, value) in settings(&home, 2).unwrap() {
             let is_there = !name.ends_with("_FILE") || Path::new(&value).is_file();

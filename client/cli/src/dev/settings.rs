@@ -6,14 +6,14 @@ use std::{env, fs, io};
 
 use logctl_common::failure::Failure;
 use logctl_common::output;
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 
-use super::layout::Home;
+use super::layout::ClusterDir;
 use crate::ca;
 
 type Variables = BTreeMap<String, String>;
 
-fn saved(home: &Home) -> Result<Variables, Failure> {
+fn saved(home: &ClusterDir) -> Result<Variables, Failure> {
     let path = home.settings();
     let parsed = fs::read(&path)
         .and_then(|bytes| serde_json::from_slice::<Variables>(&bytes).map_err(io::Error::from));
@@ -36,7 +36,7 @@ fn environment() -> impl Iterator<Item = (String, String)> {
     env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
 }
 
-pub fn apply(home: &Home, broker: &mut Command) -> Result<(), Failure> {
+pub fn apply(home: &ClusterDir, broker: &mut Command) -> Result<(), Failure> {
     let saved = saved(home)?;
     for name in saved.keys() {
         broker.env_remove(name);
@@ -46,7 +46,7 @@ pub fn apply(home: &Home, broker: &mut Command) -> Result<(), Failure> {
 }
 
 /// Prints the names of the saved settings that are not set in this shell's environment.
-pub fn announce(home: &Home, out: Out) -> Result<(), Failure> {
+pub fn announce(home: &ClusterDir, out: OutputWriter) -> Result<(), Failure> {
     let names = saved(home)?.into_keys();
     let names: Vec<_> = names.filter(|name| env::var_os(name).is_none()).collect();
     if !names.is_empty() {
@@ -60,7 +60,7 @@ pub fn announce(home: &Home, out: Out) -> Result<(), Failure> {
 }
 
 /// Only the owner can read the file, because a setting can be a secret.
-pub fn save(home: &Home) -> Result<(), Failure> {
+pub fn save(home: &ClusterDir) -> Result<(), Failure> {
     let before = saved(home)?;
     let now = merged(before.clone(), environment());
     if now == before {

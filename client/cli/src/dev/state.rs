@@ -12,24 +12,24 @@ use logctl_common::output;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Home, NODES_MAX, Ports, local};
+use super::layout::{ClusterDir, NODES_MAX, Ports, loopback_address};
 use super::process::Process;
 
 /// The format version. A file with another version is rejected.
 const VERSION: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cluster {
+pub struct LocalCluster {
     version: u32,
     pub base_port: u16,
     /// Whether the cluster uses TLS on all ports and requires authentication.
     #[serde(default)]
     pub secure: bool,
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<LocalNode>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Node {
+pub struct LocalNode {
     /// Counted from 1.
     pub node: u16,
     #[serde(flatten)]
@@ -40,22 +40,24 @@ pub struct Node {
     pub process: Option<Process>,
 }
 
-impl Node {
+impl LocalNode {
     /// The process, if it has not ended.
     pub fn running(&self) -> Option<&Process> {
-        self.process.as_ref().filter(|process| !process.is_gone())
+        self.process
+            .as_ref()
+            .filter(|process| !process.has_exited())
     }
 }
 
-impl Cluster {
-    pub fn new(nodes: u16, base_port: u16) -> Cluster {
-        let nodes = (1..=nodes.min(NODES_MAX)).map(|node| Node {
+impl LocalCluster {
+    pub fn new(nodes: u16, base_port: u16) -> LocalCluster {
+        let nodes = (1..=nodes.min(NODES_MAX)).map(|node| LocalNode {
             node,
-            ports: Ports::of(base_port, node),
+            ports: Ports::for_node(base_port, node),
             witness: false,
             process: None,
         });
-        Cluster {
+        LocalCluster {
             version: VERSION,
             base_port,
             secure: false,
@@ -64,18 +66,18 @@ impl Cluster {
     }
 
     /// Appends a stopped node; `None` if the cluster has [`NODES_MAX`] already.
-    pub fn add(&mut self, witness: bool) -> Option<Node> {
+    pub fn add(&mut self, witness: bool) -> Option<LocalNode> {
         let number = u16::try_from(self.nodes.len() + 1).ok();
         let number = number.filter(|number| *number <= NODES_MAX)?;
         let mut ports = match self.zookeeper() {
             Some(_) => Ports::with_zookeeper(self.base_port, number),
-            None => Ports::of(self.base_port, number),
+            None => Ports::for_node(self.base_port, number),
         };
         ports.s3 = self.s3().map(|_| Ports::s3_port(self.base_port, number));
         ports.schema_registry = self
             .schema_registry()
             .map(|_| Ports::schema_registry_port(self.base_port, number));
-        let node = Node {
+        let node = LocalNode {
             node: number,
             ports,
             witness,
@@ -87,7 +89,10 @@ impl Cluster {
 
     /// The bootstrap addresses for Kafka clients.
     pub fn bootstrap(&self) -> String {
-        let all = self.nodes.iter().map(|node| local(node.ports.kafka));
+        let all = self
+            .nodes
+            .iter()
+            .map(|node| loopback_address(node.ports.kafka));
         all.collect::<Vec<_>>().join(",")
     }
 
@@ -100,7 +105,10 @@ impl Cluster {
 
     /// The connect string for ZooKeeper clients; `None` if the cluster has no such ports.
     pub fn zookeeper(&self) -> Option<String> {
-        let all = self.nodes.iter().map(|n| n.ports.zookeeper.map(local));
+        let all = self
+            .nodes
+            .iter()
+            .map(|n| n.ports.zookeeper.map(loopback_address));
         Some(all.collect::<Option<Vec<_>>>()?.join(","))
     }
 
@@ -133,20 +141,23 @@ impl Cluster {
         let scheme = if self.secure { "https" } else { "http" };
         let ports = self.nodes.iter().filter_map(|node| port(node.ports));
         let urls: Vec<_> = ports
-            .map(|port| format!("{scheme}://{}", local(port)))
+            .map(|port| format!("{scheme}://{}", loopback_address(port)))
             .collect();
         (!urls.is_empty()).then(|| urls.join(","))
     }
 
     /// The seed addresses with which brokers find each other.
     pub fn seeds(&self) -> String {
-        let all = self.nodes.iter().map(|node| local(node.ports.rpc));
+        let all = self
+            .nodes
+            .iter()
+            .map(|node| loopback_address(node.ports.rpc));
         all.collect::<Vec<_>>().join(",")
     }
 
     /// # Errors
     /// If it has no such broker.
-    pub fn node(&mut self, number: u16) -> Result<&mut Node, Failure> {
+    pub fn node(&mut self, number: u16) -> Result<&mut LocalNode, Failure> {
         let nodes = self.nodes.len();
         let found = self.nodes.iter_mut().find(|node| node.node == number);
         found.ok_or_else(|| {
@@ -165,7 +176,7 @@ impl Cluster {
 ///
 /// # Errors
 /// If there is no cluster, or its file cannot be parsed or has another version.
-pub fn read(home: &Home) -> Result<Cluster, Failure> {
+pub fn read(home: &ClusterDir) -> Result<LocalCluster, Failure> {
     find(home)?.ok_or_else(|| {
         Failure::not_found(format!("there is no cluster in {home}"))
             .hint("create one with `logctl dev up`, or select another directory with --dir")
@@ -173,7 +184,7 @@ pub fn read(home: &Home) -> Result<Cluster, Failure> {
 }
 
 /// As [`read`], but `None` if there is no cluster.
-pub fn find(home: &Home) -> Result<Option<Cluster>, Failure> {
+pub fn find(home: &ClusterDir) -> Result<Option<LocalCluster>, Failure> {
     let path = home.state();
     let text = match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -185,26 +196,26 @@ pub fn find(home: &Home) -> Result<Option<Cluster>, Failure> {
         }
         Ok(text) => text,
     };
-    match serde_json::from_str::<Cluster>(&text) {
+    match serde_json::from_str::<LocalCluster>(&text) {
         Ok(cluster) if cluster.version == VERSION => Ok(Some(cluster)),
-        Ok(cluster) => Err(not_ours(
+        Ok(cluster) => Err(unsupported_file(
             &path,
             &format!("it has version {}", cluster.version),
         )),
-        Err(error) => Err(not_ours(&path, &error.to_string())),
+        Err(error) => Err(unsupported_file(&path, &error.to_string())),
     }
 }
 
-fn not_ours(path: &Path, why: &str) -> Failure {
+fn unsupported_file(path: &Path, why: &str) -> Failure {
     let message = format!("{} cannot be understood: {why}", path.display());
     Failure::new(Exit::Failed, message)
         .hint("another version of logctl may have written it; select another directory with --dir")
 }
 
-pub fn write(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
+pub fn write(home: &ClusterDir, cluster: &LocalCluster) -> Result<(), Failure> {
     let (path, text) = (home.state(), output::json(cluster)? + "\n");
-    let beside = path.with_extension("json.new");
-    let written = fs::write(&beside, text).and_then(|()| fs::rename(&beside, &path));
+    let temporary = path.with_extension("json.new");
+    let written = fs::write(&temporary, text).and_then(|()| fs::rename(&temporary, &path));
     written.map_err(|error| Failure::io(&format!("cannot write {}", path.display()), &error))
 }
 
@@ -212,9 +223,9 @@ pub fn write(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
 /// it unlocks.
 #[derive(Debug)]
 #[must_use = "the folder is free again when this is dropped"]
-pub struct Lock(File);
+pub struct ClusterLock(File);
 
-impl Drop for Lock {
+impl Drop for ClusterLock {
     /// Closing is not enough: a child process that another thread has forked shares the lock until its `exec`.
     fn drop(&mut self) {
         _ = flock(&self.0, FlockOperation::Unlock);
@@ -223,7 +234,7 @@ impl Drop for Lock {
 
 /// # Errors
 /// If another command holds the lock, or the directory does not exist.
-pub fn lock(home: &Home) -> Result<Lock, Failure> {
+pub fn lock(home: &ClusterDir) -> Result<ClusterLock, Failure> {
     let what = format!("cannot open {home}");
     let folder = File::open(home.path()).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
@@ -233,7 +244,7 @@ pub fn lock(home: &Home) -> Result<Lock, Failure> {
         _ => Failure::io(&what, &error),
     })?;
     match flock(&folder, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(Lock(folder)),
+        Ok(()) => Ok(ClusterLock(folder)),
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let message = format!("another logctl command is changing the cluster in {home}");
             Err(Failure::new(Exit::Failed, message).hint("retry when that command has finished"))
@@ -247,13 +258,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_is_read_and_what_is_not_ours_is_refused() {
+    fn the_state_round_trips_and_foreign_files_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
-        let home = Home::new(folder.path().to_owned());
+        let home = ClusterDir::new(folder.path().to_owned());
         assert_eq!(find(&home).unwrap(), None);
         assert_eq!(read(&home).unwrap_err().exit(), Exit::NotFound);
-        let mut cluster = Cluster::new(3, 9092);
-        cluster.nodes[1].process = Process::of(std::process::id());
+        let mut cluster = LocalCluster::new(3, 9092);
+        cluster.nodes[1].process = Process::from_pid(std::process::id());
         write(&home, &cluster).unwrap();
         assert_eq!(read(&home).unwrap(), cluster);
         for wrong in ["{}", "", r#"{"version":2,"base_port":1,"nodes":[]}"#] {
@@ -264,7 +275,7 @@ mod tests {
 
     #[test]
     fn a_cluster_knows_its_addresses_and_its_nodes() {
-        let mut cluster = Cluster::new(3, 9092);
+        let mut cluster = LocalCluster::new(3, 9092);
         assert_eq!(
             cluster.bootstrap(),
             "127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094"
@@ -281,13 +292,13 @@ mod tests {
     #[test]
     fn two_commands_do_not_change_a_cluster_at_once() {
         let folder = tempfile::tempdir().unwrap();
-        let home = Home::new(folder.path().to_owned());
+        let home = ClusterDir::new(folder.path().to_owned());
         let first = lock(&home).unwrap();
         assert_eq!(lock(&home).unwrap_err().exit(), Exit::Failed);
         let _inherited_by_a_child = first.0.try_clone().unwrap();
         drop(first);
         drop(lock(&home).unwrap());
-        let nowhere = Home::new(folder.path().join("nothing"));
+        let nowhere = ClusterDir::new(folder.path().join("nothing"));
         assert_eq!(lock(&nowhere).unwrap_err().exit(), Exit::NotFound);
     }
 }

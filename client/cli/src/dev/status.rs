@@ -7,23 +7,23 @@ use std::time::Duration;
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Out, Shown, Table, or_dash};
+use logctl_common::output::{OutputWriter, Printable, Table, or_dash};
 use logd_client_core::Tls;
 use serde::Serialize;
 
-use super::layout::{Home, local};
+use super::layout::{ClusterDir, loopback_address};
 use super::probe::{Readiness, readiness};
-use super::process::Life;
+use super::process::ProcessState;
 use super::secure;
-use super::state::{self, Cluster, Node};
-use crate::operator::Operator;
+use super::state::{self, LocalCluster, LocalNode};
+use crate::operator::OperatorClient;
 
 /// A broker that is ready responds immediately.
-const ASKED_WITHIN: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub enum NodeState {
     Up,
     Starting,
     Stopping,
@@ -32,34 +32,36 @@ pub enum State {
     Down,
 }
 
-impl State {
-    fn of(life: Life, readiness: &Readiness) -> State {
-        match (life, readiness) {
-            (Life::Gone, _) => State::Down,
-            (Life::Paused, _) => State::Paused,
-            (Life::Runs, Readiness::Ready) => State::Up,
-            (Life::Runs, Readiness::NotYet(said)) if said.starts_with("draining") => {
-                State::Stopping
+impl NodeState {
+    fn new(process_state: ProcessState, readiness: &Readiness) -> NodeState {
+        match (process_state, readiness) {
+            (ProcessState::Exited, _) => NodeState::Down,
+            (ProcessState::Paused, _) => NodeState::Paused,
+            (ProcessState::Running, Readiness::Ready) => NodeState::Up,
+            (ProcessState::Running, Readiness::NotReady(status_line))
+                if status_line.starts_with("draining") =>
+            {
+                NodeState::Stopping
             }
-            (Life::Runs, _) => State::Starting,
+            (ProcessState::Running, _) => NodeState::Starting,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
-            State::Up => "up",
-            State::Starting => "starting",
-            State::Stopping => "stopping",
-            State::Paused => "paused",
-            State::Down => "down",
+            NodeState::Up => "up",
+            NodeState::Starting => "starting",
+            NodeState::Stopping => "stopping",
+            NodeState::Paused => "paused",
+            NodeState::Down => "down",
         }
     }
 }
 
 #[derive(Debug, Serialize)]
-pub struct Row {
+pub struct NodeStatus {
     node: u16,
-    state: State,
+    state: NodeState,
     witness: bool,
     /// The broker ID, as `topic describe` shows it. Absent if no broker responds.
     broker_id: Option<i32>,
@@ -81,7 +83,7 @@ pub struct Row {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Status {
+pub struct ClusterStatus {
     dir: String,
     pub bootstrap: String,
     /// The connect string for ZooKeeper clients.
@@ -93,12 +95,12 @@ pub struct Status {
     /// The URLs of the schema registry ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema_registry: Option<String>,
-    nodes: Vec<Row>,
+    nodes: Vec<NodeStatus>,
 }
 
-impl Status {
+impl ClusterStatus {
     /// Prints the rows, with a warning for each broker whose id differs from its node number.
-    pub fn show(&self, out: Out) -> Result<(), Failure> {
+    pub fn show(&self, out: OutputWriter) -> Result<(), Failure> {
         out.show(self)?;
         for row in &self.nodes {
             if let Some(id) = row.broker_id.filter(|id| *id != i32::from(row.node)) {
@@ -110,7 +112,7 @@ impl Status {
     }
 }
 
-impl Shown for Status {
+impl Printable for ClusterStatus {
     fn table(&self) -> String {
         let mut headers = vec![">NODE", "STATE", ">ID", ">PID", "KAFKA", "ADMIN", "RPC"];
         headers.extend(self.zookeeper.as_ref().map(|_| "ZOOKEEPER"));
@@ -142,7 +144,7 @@ impl Shown for Status {
                     .map(|_| or_dash(row.schema_registry.as_ref())),
             );
             cells.extend([
-                or_dash(row.uptime_seconds.map(span)),
+                or_dash(row.uptime_seconds.map(format_uptime)),
                 or_dash(row.readiness.as_ref()),
             ]);
             table.row(cells);
@@ -152,7 +154,7 @@ impl Shown for Status {
 }
 
 /// Formats a duration as `59s`, `2m03s`, `5h07m` or `3d04h`.
-fn span(seconds: u64) -> String {
+fn format_uptime(seconds: u64) -> String {
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     match seconds {
         0..60 => format!("{seconds}s"),
@@ -163,12 +165,12 @@ fn span(seconds: u64) -> String {
 }
 
 /// Probes the current status of all brokers.
-pub async fn of(home: &Home, cluster: &Cluster) -> Status {
+pub async fn cluster_status(home: &ClusterDir, cluster: &LocalCluster) -> ClusterStatus {
     let mut nodes = Vec::new();
     for node in &cluster.nodes {
         nodes.push(row(home, node).await);
     }
-    let up = nodes.iter().filter(|row| row.state == State::Up);
+    let up = nodes.iter().filter(|row| row.state == NodeState::Up);
     let up = up.map(|row| row.rpc.clone()).collect();
     let ids = match secure::tls(home, cluster) {
         Ok(tls) => broker_ids(up, tls).await,
@@ -177,7 +179,7 @@ pub async fn of(home: &Home, cluster: &Cluster) -> Status {
     for row in &mut nodes {
         row.broker_id = ids.get(&row.rpc).copied();
     }
-    Status {
+    ClusterStatus {
         dir: home.to_string(),
         bootstrap: cluster.bootstrap(),
         zookeeper: cluster.zookeeper(),
@@ -188,8 +190,8 @@ pub async fn of(home: &Home, cluster: &Cluster) -> Status {
 }
 
 /// Like [`cluster_status`], but keeps only one broker's row.
-pub async fn of_one(home: &Home, cluster: &Cluster, node: u16) -> Status {
-    let mut status = of(home, cluster).await;
+pub async fn node_status(home: &ClusterDir, cluster: &LocalCluster, node: u16) -> ClusterStatus {
+    let mut status = cluster_status(home, cluster).await;
     status.nodes.retain(|row| row.node == node);
     status
 }
@@ -197,47 +199,49 @@ pub async fn of_one(home: &Home, cluster: &Cluster, node: u16) -> Status {
 /// Returns the broker IDs by inter-broker address, including those of dead brokers. Empty if none
 /// of the running brokers responds.
 async fn broker_ids(up: Vec<String>, tls: Option<Tls>) -> HashMap<String, i32> {
-    let told = Operator::at(up, ASKED_WITHIN, tls).cluster().await;
-    let brokers = told.map(|cluster| cluster.brokers).unwrap_or_default();
+    let response = OperatorClient::with_addresses(up, REQUEST_TIMEOUT, tls)
+        .cluster()
+        .await;
+    let brokers = response.map(|cluster| cluster.brokers).unwrap_or_default();
     let ids = brokers.into_iter().map(|b| (b.rpc_address, b.node_id));
     ids.collect()
 }
 
-async fn row(home: &Home, node: &Node) -> Row {
+async fn row(home: &ClusterDir, node: &LocalNode) -> NodeStatus {
     let process = node.running();
     let readiness = match process {
         Some(_) => readiness(node.ports.admin).await,
-        None => Readiness::Silent,
+        None => Readiness::NoResponse,
     };
     // Check the process again, because it may have exited during the probe.
-    let life = process.map_or(Life::Gone, |process| process.life());
-    let process = process.filter(|_| life != Life::Gone);
-    Row {
+    let process_state = process.map_or(ProcessState::Exited, |process| process.state());
+    let process = process.filter(|_| process_state != ProcessState::Exited);
+    NodeStatus {
         node: node.node,
-        state: State::of(life, &readiness),
+        state: NodeState::new(process_state, &readiness),
         witness: node.witness,
         broker_id: None,
         pid: process.map(|process| process.pid),
-        kafka: local(node.ports.kafka),
-        admin: local(node.ports.admin),
-        rpc: local(node.ports.rpc),
-        zookeeper: node.ports.zookeeper.map(local),
-        s3: node.ports.s3.map(local),
-        schema_registry: node.ports.schema_registry.map(local),
+        kafka: loopback_address(node.ports.kafka),
+        admin: loopback_address(node.ports.admin),
+        rpc: loopback_address(node.ports.rpc),
+        zookeeper: node.ports.zookeeper.map(loopback_address),
+        s3: node.ports.s3.map(loopback_address),
+        schema_registry: node.ports.schema_registry.map(loopback_address),
         uptime_seconds: process.and_then(|process| Some(process.uptime()?.as_secs())),
         readiness: match readiness {
             Readiness::Ready => Some("ready".to_owned()),
-            Readiness::NotYet(said) => Some(said),
-            Readiness::Silent => None,
+            Readiness::NotReady(status_line) => Some(status_line),
+            Readiness::NoResponse => None,
         },
         data: home.data(node.node).display().to_string(),
         log: home.log(node.node).display().to_string(),
     }
 }
 
-pub(super) async fn run(context: &Context, home: &Home) -> Result<Exit, Failure> {
+pub(super) async fn run(context: &Context, home: &ClusterDir) -> Result<Exit, Failure> {
     let cluster = state::read(home)?;
-    of(home, &cluster).await.show(context.out)?;
+    cluster_status(home, &cluster).await.show(context.out)?;
     if cluster.nodes.iter().all(|node| node.running().is_none()) {
         let up = home.command("up");
         context.out.note(&format!("`{up}` starts it again"));
@@ -251,30 +255,48 @@ mod tests {
 
     #[test]
     fn times_are_as_long_as_they_need_to_be() {
-        let seen = [0, 59, 60, 3599, 3600, 86_399, 86_400].map(span);
+        let seen = [0, 59, 60, 3599, 3600, 86_399, 86_400].map(format_uptime);
         let expected = ["0s", "59s", "1m00s", "59m59s", "1h00m", "23h59m", "1d00h"];
         assert_eq!(seen, expected);
     }
 
     #[test]
-    fn a_broker_is_up_when_it_says_so_itself() {
-        let said = |text: &str| Readiness::NotYet(text.to_owned());
-        assert_eq!(State::of(Life::Runs, &Readiness::Ready), State::Up);
+    fn a_broker_is_up_only_when_it_reports_ready() {
+        let status_line = |text: &str| Readiness::NotReady(text.to_owned());
         assert_eq!(
-            State::of(Life::Runs, &said("recovering 1/2 partitions")),
-            State::Starting
+            NodeState::new(ProcessState::Running, &Readiness::Ready),
+            NodeState::Up
         );
-        assert_eq!(State::of(Life::Runs, &Readiness::Silent), State::Starting);
-        assert_eq!(State::of(Life::Runs, &said("draining")), State::Stopping);
-        assert_eq!(State::of(Life::Paused, &Readiness::Silent), State::Paused);
-        assert_eq!(State::of(Life::Gone, &Readiness::Silent), State::Down);
+        assert_eq!(
+            NodeState::new(
+                ProcessState::Running,
+                &status_line("recovering 1/2 partitions")
+            ),
+            NodeState::Starting
+        );
+        assert_eq!(
+            NodeState::new(ProcessState::Running, &Readiness::NoResponse),
+            NodeState::Starting
+        );
+        assert_eq!(
+            NodeState::new(ProcessState::Running, &status_line("draining")),
+            NodeState::Stopping
+        );
+        assert_eq!(
+            NodeState::new(ProcessState::Paused, &Readiness::NoResponse),
+            NodeState::Paused
+        );
+        assert_eq!(
+            NodeState::new(ProcessState::Exited, &Readiness::NoResponse),
+            NodeState::Down
+        );
     }
 
     #[tokio::test]
     async fn a_cluster_that_is_down_is_shown_all_the_same() {
-        let cluster = Cluster::new(2, 9092);
-        let home = Home::new("./.logd".into());
-        let status = of(&home, &cluster).await;
+        let cluster = LocalCluster::new(2, 9092);
+        let home = ClusterDir::new("./.logd".into());
+        let status = cluster_status(&home, &cluster).await;
         let table = "\
 NODE  STATE  ID  PID  KAFKA           ADMIN           RPC             UPTIME  READINESS
    1  down    -    -  127.0.0.1:9092  127.0.0.1:9644  127.0.0.1:9645       -  -

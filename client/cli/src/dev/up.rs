@@ -11,25 +11,25 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Out, Shown};
+use logctl_common::output::{OutputWriter, Printable};
 use logctl_common::signals::Signals;
 use serde::Serialize;
 
-use super::At;
+use super::ClusterDirOption;
 use super::down;
-use super::launch::{self, Binary, Started};
-use super::layout::{BASE_PORT_MAX, Home, KAFKA_PORT, NODES_MAX};
+use super::launch::{self, LogdBinary, StartedBroker};
+use super::layout::{BASE_PORT_MAX, ClusterDir, KAFKA_PORT, NODES_MAX};
 use super::probe::{Readiness, readiness};
 use super::secure;
 use super::settings;
-use super::state::{self, Cluster, Node};
-use super::status::{self, Status};
+use super::state::{self, LocalCluster, LocalNode};
+use super::status::{self, ClusterStatus};
 
 /// A new broker needs about a second. One with much to recover reports its progress, and may need a
 /// longer `--timeout`.
-pub(super) const READY_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -37,7 +37,7 @@ pub struct Options {
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: Option<u16>,
     #[command(flatten)]
-    at: At,
+    at: ClusterDirOption,
     /// Kafka port of a new cluster's first broker [default: 9092]; all other ports shift by the same amount
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_PORT_MAX)))]
     base_port: Option<u16>,
@@ -54,14 +54,14 @@ pub struct Options {
     #[arg(long)]
     schema_registry: bool,
     #[command(flatten)]
-    binary: Binary,
+    binary: LogdBinary,
 }
 
 /// The output of `dev up`: the brokers, and commands to try next.
 #[derive(Debug, Serialize)]
-struct Up {
+struct UpReport {
     #[serde(flatten)]
-    status: Status,
+    status: ClusterStatus,
     /// The URL of the first broker's web console, if it has one.
     console: Option<String>,
     next: Vec<String>,
@@ -69,7 +69,7 @@ struct Up {
     client_properties: Option<String>,
 }
 
-impl Shown for Up {
+impl Printable for UpReport {
     fn table(&self) -> String {
         let next: String = self.next.iter().map(|line| format!("  {line}\n")).collect();
         let (table, bootstrap) = (self.status.table(), &self.status.bootstrap);
@@ -91,7 +91,11 @@ impl Shown for Up {
 
 /// Commands to try next. `admin` is the directory with the administrator's certificates in a
 /// secured cluster.
-fn next(home: &Home, cluster: &Cluster, admin: Option<&str>) -> Vec<String> {
+fn suggested_commands(
+    home: &ClusterDir,
+    cluster: &LocalCluster,
+    admin: Option<&str>,
+) -> Vec<String> {
     let mut bootstrap = format!("export LOGCTL_BROKERS={}", cluster.bootstrap());
     if let Some(admin) = admin {
         bootstrap += &format!(" LOGCTL_TLS={admin}");
@@ -134,10 +138,10 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let found = state::find(&home)?;
     let is_new = found.is_none();
     let mut cluster = match found {
-        Some(cluster) => agreed(cluster, &options, &home)?,
+        Some(cluster) => check_options_match(cluster, &options, &home)?,
         None => {
             let ports = options.base_port.unwrap_or(KAFKA_PORT);
-            let mut cluster = Cluster::new(options.nodes.unwrap_or(3), ports);
+            let mut cluster = LocalCluster::new(options.nodes.unwrap_or(3), ports);
             cluster.secure = options.secure;
             cluster
         }
@@ -178,8 +182,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         failure
             .hint("use `--base-port 19092` to give a new cluster other ports, or `--dir` to select another cluster")
     })?;
-    let home_is = |error| Failure::io(&format!("cannot make {home}"), &error);
-    fs::create_dir_all(home.path()).map_err(home_is)?;
+    let create_failure = |error| Failure::io(&format!("cannot make {home}"), &error);
+    fs::create_dir_all(home.path()).map_err(create_failure)?;
     let _lock = state::lock(&home)?;
     // Another command may have changed the cluster before the lock was taken.
     if state::find(&home)?.is_some_and(|now| now != stored) {
@@ -187,9 +191,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         return Err(Failure::new(Exit::Failed, message).hint("try again"));
     }
     if is_new && cluster.secure {
-        secure::make(&home, &cluster)?;
+        secure::create_files(&home, &cluster)?;
     }
-    let started = bring_up(context, &home, &logd, &mut cluster, &down).await;
+    let started = start_and_wait(context, &home, &logd, &mut cluster, &down).await;
     // Slow brokers keep running. Any other failure may be due to the settings.
     if started
         .as_ref()
@@ -199,9 +203,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         settings::save(&home)?;
     }
     started?;
-    let mut up = came_up(&home, &cluster).await?;
-    let within = context.timeout_or(READY_WITHIN);
-    if let Some(export) = super::s3::environment(&home, &cluster, within).await? {
+    let mut up = build_report(&home, &cluster).await?;
+    let timeout = context.timeout_or(READY_TIMEOUT);
+    if let Some(export) = super::s3::environment(&home, &cluster, timeout).await? {
         let upload =
             "logctl bucket create demo && echo hello | logctl object put - s3://demo/hello";
         up.next.splice(1..1, [export, upload.to_owned()]);
@@ -210,27 +214,34 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Ok(Exit::Done)
 }
 
-async fn came_up(home: &Home, cluster: &Cluster) -> Result<Up, Failure> {
+async fn build_report(home: &ClusterDir, cluster: &LocalCluster) -> Result<UpReport, Failure> {
     let file = |path: &Path| cluster.secure.then(|| secure::absolute(path)).transpose();
     let admin = file(&home.admin())?;
-    Ok(Up {
-        status: status::of(home, cluster).await,
+    Ok(UpReport {
+        status: status::cluster_status(home, cluster).await,
         console: console_url(cluster).await,
-        next: next(home, cluster, admin.as_deref()),
+        next: suggested_commands(home, cluster, admin.as_deref()),
         client_properties: file(&home.client_properties())?,
     })
 }
 
-async fn console_url(cluster: &Cluster) -> Option<String> {
+async fn console_url(cluster: &LocalCluster) -> Option<String> {
     let port = cluster.nodes.first()?.ports.admin;
     // The admin port accepts plain HTTP from this machine, but a client certificate needs TLS.
     let scheme = if cluster.secure { "https" } else { "http" };
-    let url = format!("{scheme}://{}/console/", super::layout::local(port));
+    let url = format!(
+        "{scheme}://{}/console/",
+        super::layout::loopback_address(port)
+    );
     super::probe::has_console(port).await.then_some(url)
 }
 
 /// Refuses options for a new cluster that an existing one does not match.
-fn agreed(cluster: Cluster, options: &Options, home: &Home) -> Result<Cluster, Failure> {
+fn check_options_match(
+    cluster: LocalCluster,
+    options: &Options,
+    home: &ClusterDir,
+) -> Result<LocalCluster, Failure> {
     let has = cluster.nodes.len();
     let nodes = options.nodes.is_none_or(|n| usize::from(n) == has);
     let ports = options
@@ -253,7 +264,7 @@ fn agreed(cluster: Cluster, options: &Options, home: &Home) -> Result<Cluster, F
     )))
 }
 
-fn down_nodes(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+fn down_nodes(cluster: &LocalCluster) -> impl Iterator<Item = &LocalNode> {
     cluster.nodes.iter().filter(|node| node.running().is_none())
 }
 
@@ -262,76 +273,78 @@ fn down_nodes(cluster: &Cluster) -> impl Iterator<Item = &Node> {
 /// # Errors
 /// If a broker exits, the user interrupts, or the timeout expires. Only a timeout leaves the
 /// brokers running.
-pub(super) async fn bring_up(
+pub(super) async fn start_and_wait(
     context: &Context,
-    home: &Home,
+    home: &ClusterDir,
     logd: &Path,
-    cluster: &mut Cluster,
+    cluster: &mut LocalCluster,
     nodes: &[u16],
 ) -> Result<(), Failure> {
     settings::announce(home, context.out)?;
     let mut signals = Signals::listen();
     let mut started = Vec::new();
-    let came = async {
+    let outcome = async {
         // Written first, so that `dev logs` works even if no broker can be started.
         state::write(home, cluster)?;
-        let (begun, within) = (Instant::now(), context.timeout_or(READY_WITHIN));
+        let (started_at, timeout) = (Instant::now(), context.timeout_or(READY_TIMEOUT));
         // Broker ids are assigned in order of registration. The brokers of a new cluster therefore join one at a time,
         // so that node N becomes broker N.
         let is_new = nodes.len() == cluster.nodes.len()
             && !nodes.iter().any(|node| home.data(*node).exists());
         for number in nodes {
             let node = cluster.node(*number)?.clone();
-            let one = launch::spawn(home, logd, cluster, &node, is_new && started.is_empty())?;
+            let broker = launch::spawn(home, logd, cluster, &node, is_new && started.is_empty())?;
             // Recorded at once, so that later commands find the process whatever happens next.
-            cluster.node(*number)?.process = Some(one.process.clone());
-            started.push(one);
+            cluster.node(*number)?.process = Some(broker.process.clone());
+            started.push(broker);
             state::write(home, cluster)?;
             if is_new {
-                match wait_ready(context.out, &mut started, begun, within, home).await {
+                match wait_ready(context.out, &mut started, started_at, timeout, home).await {
                     // After a timeout the remaining brokers are still started; the last wait reports it.
                     Err(failure) if failure.exit() == Exit::Unreachable => {}
                     ready => ready?,
                 }
             }
         }
-        wait_ready(context.out, &mut started, begun, within, home).await
+        wait_ready(context.out, &mut started, started_at, timeout, home).await
     };
-    let came = tokio::select! {
-        came = came => came,
+    let outcome = tokio::select! {
+        outcome = outcome => outcome,
         exit = signals.next() => Err(Failure::new(exit, "interrupted; stopping the brokers that were started")),
     };
-    if came
+    if outcome
         .as_ref()
         .is_err_and(|failure| failure.exit() != Exit::Unreachable)
     {
-        give_up(home, cluster, &started).await?;
+        stop_started(home, cluster, &started).await?;
     }
-    came
+    outcome
 }
 
 async fn wait_ready(
-    out: Out,
-    started: &mut [Started],
-    begun: Instant,
-    within: Duration,
-    home: &Home,
+    out: OutputWriter,
+    started: &mut [StartedBroker],
+    started_at: Instant,
+    timeout: Duration,
+    home: &ClusterDir,
 ) -> Result<(), Failure> {
     let bar = spinner(out);
     loop {
         let mut missing = Vec::new();
-        for one in started.iter_mut() {
-            let readiness = readiness(one.admin_port).await;
-            if let Some(failure) = one.ended() {
+        for broker in started.iter_mut() {
+            let readiness = readiness(broker.admin_port).await;
+            if let Some(failure) = broker.exit_failure() {
                 return Err(failure.hint(format!(
                     "`{}` shows the log",
-                    home.command(&format!("logs {}", one.node))
+                    home.command(&format!("logs {}", broker.node))
                 )));
             }
             match readiness {
                 Readiness::Ready => {}
-                Readiness::NotYet(said) => missing.push(format!("node {} is {said}", one.node)),
-                Readiness::Silent => missing.push(format!("node {} is starting", one.node)),
+                Readiness::NotReady(status_line) => {
+                    missing.push(format!("node {} is {status_line}", broker.node))
+                }
+                Readiness::NoResponse => missing.push(format!("node {} is starting", broker.node)),
             }
         }
         let missing = missing.join(", ");
@@ -339,23 +352,23 @@ async fn wait_ready(
             bar.finish_and_clear();
             return Ok(());
         }
-        if begun.elapsed() >= within {
+        if started_at.elapsed() >= timeout {
             bar.finish_and_clear();
-            let message = format!("not ready after {within:?}: {missing}");
-            let look = format!(
+            let message = format!("not ready after {timeout:?}: {missing}");
+            let hint = format!(
                 "startup continues: check it with `{}`, or increase --timeout",
                 home.command("status")
             );
-            return Err(Failure::new(Exit::Unreachable, message).hint(look));
+            return Err(Failure::new(Exit::Unreachable, message).hint(hint));
         }
         bar.set_message(missing);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// A spinner on stderr, which is hidden unless a user is watching.
-pub(super) fn spinner(out: Out) -> ProgressBar {
-    let target = match out.is_watched() {
+pub(super) fn spinner(out: OutputWriter) -> ProgressBar {
+    let target = match out.shows_progress() {
         true => ProgressDrawTarget::stderr(),
         false => ProgressDrawTarget::hidden(),
     };
@@ -366,11 +379,18 @@ pub(super) fn spinner(out: Out) -> ProgressBar {
 }
 
 /// Stops what this command has started.
-async fn give_up(home: &Home, cluster: &mut Cluster, started: &[Started]) -> Result<(), Failure> {
-    let processes: Vec<_> = started.iter().map(|one| one.process.clone()).collect();
-    down::stop(&processes, down::STOP_WITHIN).await?;
-    for one in started {
-        cluster.node(one.node)?.process = None;
+async fn stop_started(
+    home: &ClusterDir,
+    cluster: &mut LocalCluster,
+    started: &[StartedBroker],
+) -> Result<(), Failure> {
+    let processes: Vec<_> = started
+        .iter()
+        .map(|broker| broker.process.clone())
+        .collect();
+    down::stop(&processes, down::STOP_TIMEOUT).await?;
+    for broker in started {
+        cluster.node(broker.node)?.process = None;
     }
     state::write(home, cluster)
 }
@@ -380,17 +400,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_to_try_fits_the_cluster() {
-        let home = Home::new("./.logd".into());
-        let alone = next(&home, &Cluster::new(1, 9092), None);
+    fn suggested_commands_fit_the_cluster() {
+        let home = ClusterDir::new("./.logd".into());
+        let alone = suggested_commands(&home, &LocalCluster::new(1, 9092), None);
         assert_eq!(alone[0], "export LOGCTL_BROKERS=127.0.0.1:9092");
-        let three = next(&home, &Cluster::new(3, 9092), None);
+        let three = suggested_commands(&home, &LocalCluster::new(3, 9092), None);
         assert_eq!(three[1], "logctl topic create orders -p 3 -r 3");
         assert_eq!(
             three[2],
             "logctl dev kill 1 && echo hello | logctl produce orders"
         );
-        let two = next(&home, &Cluster::new(2, 9092), Some("/p/admin"));
+        let two = suggested_commands(&home, &LocalCluster::new(2, 9092), Some("/p/admin"));
         assert!(two[0].ends_with(" LOGCTL_TLS=/p/admin"), "{two:?}");
         assert!(two[1].ends_with("-r 2"));
         assert!(!two[2].contains("kill"), "two replicas survive no loss");

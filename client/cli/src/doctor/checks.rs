@@ -10,14 +10,14 @@ use logctl_common::output::{count, joined};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use super::facts::{Cluster, Facts, Peer};
+use super::facts::{ClusterFacts, Endpoint, Facts};
 
 /// The maximum number of problems named in one finding.
 const NAMED_MAX: usize = 3;
 
 /// Larger than the measurement error with slow brokers, and large enough to put records into the
 /// wrong hour of a log.
-const CLOCKS_APART_MAX: Duration = Duration::from_secs(5);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 
 /// Every partition and every client needs file descriptors. With a lower limit, a broker soon
 /// refuses clients.
@@ -31,7 +31,7 @@ const DISK_SHARE_MIN: f64 = 0.1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub enum CheckState {
     Ok,
     /// Does not change the exit code.
     Warn,
@@ -40,13 +40,13 @@ pub enum State {
     Unknown,
 }
 
-impl State {
+impl CheckState {
     pub fn name(self) -> &'static str {
         match self {
-            State::Ok => "ok",
-            State::Warn => "warn",
-            State::Bad => "bad",
-            State::Unknown => "unknown",
+            CheckState::Ok => "ok",
+            CheckState::Warn => "warn",
+            CheckState::Bad => "bad",
+            CheckState::Unknown => "unknown",
         }
     }
 }
@@ -54,7 +54,7 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub check: &'static str,
-    pub state: State,
+    pub state: CheckState,
     pub detail: String,
     /// What to do; absent if there is nothing to do.
     pub advice: Option<String>,
@@ -64,7 +64,7 @@ impl Finding {
     fn ok(check: &'static str, detail: impl Into<String>) -> Finding {
         Finding {
             check,
-            state: State::Ok,
+            state: CheckState::Ok,
             detail: detail.into(),
             advice: None,
         }
@@ -72,26 +72,31 @@ impl Finding {
 
     pub fn unknown(check: &'static str, why: impl Into<String>) -> Finding {
         Finding {
-            state: State::Unknown,
+            state: CheckState::Unknown,
             ..Finding::ok(check, why)
         }
     }
 
     /// Returns a bad finding if `problems` is not empty, and otherwise an ok one with `ok_detail`.
-    pub fn of(check: &'static str, found: Vec<String>, advice: &str, fine: String) -> Finding {
-        if found.is_empty() {
-            return Finding::ok(check, fine);
+    pub fn from_problems(
+        check: &'static str,
+        problems: Vec<String>,
+        advice: &str,
+        ok_detail: String,
+    ) -> Finding {
+        if problems.is_empty() {
+            return Finding::ok(check, ok_detail);
         }
         Finding {
             check,
-            state: State::Bad,
-            detail: some(&found),
+            state: CheckState::Bad,
+            detail: abridged(&problems),
             advice: Some(advice.to_owned()),
         }
     }
 }
 
-fn some(found: &[String]) -> String {
+fn abridged(found: &[String]) -> String {
     let shown = found[..found.len().min(NAMED_MAX)].join("; ");
     match found.len().checked_sub(NAMED_MAX) {
         Some(more @ 1..) => format!("{shown}; and {more} more"),
@@ -100,11 +105,11 @@ fn some(found: &[String]) -> String {
 }
 
 /// A check of the admin API's responses. The first argument is the check's name.
-type Check = fn(&'static str, &Cluster) -> Finding;
+type Check = fn(&'static str, &ClusterFacts) -> Finding;
 
-pub fn all(facts: &Facts) -> Vec<Finding> {
+pub fn run_all(facts: &Facts) -> Vec<Finding> {
     let mut all = vec![brokers(facts), ports(facts), tls(facts), addresses(facts)];
-    let told: [(&'static str, Check); 7] = [
+    let admin_api_checks: [(&'static str, Check); 7] = [
         ("clocks", clocks),
         ("open files", open_files),
         ("disks", disks),
@@ -113,7 +118,7 @@ pub fn all(facts: &Facts) -> Vec<Finding> {
         ("metadata", metadata),
         ("storage", storage),
     ];
-    all.extend(told.map(|(name, check)| match &facts.cluster {
+    all.extend(admin_api_checks.map(|(name, check)| match &facts.cluster {
         Ok(cluster) => check(name, cluster),
         Err(_) if facts.access_denied => {
             Finding::unknown(name, "access to the admin API was denied")
@@ -125,7 +130,7 @@ pub fn all(facts: &Facts) -> Vec<Finding> {
 }
 
 /// Only a new cluster needs all its seeds, so this is a warning, and absent otherwise.
-fn stale_seeds(cluster: &Cluster) -> Option<Finding> {
+fn stale_seeds(cluster: &ClusterFacts) -> Option<Finding> {
     const ADVICE: &str = "remove it from node.seeds (--seed) in each broker's configuration, or no cluster could form after \
          a total loss. The warning ends when those brokers restart";
     let mut brokers: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
@@ -141,8 +146,8 @@ fn stale_seeds(cluster: &Cluster) -> Option<Finding> {
         )
     });
     (!brokers.is_empty()).then(|| Finding {
-        state: State::Warn,
-        ..Finding::of("seeds", found.collect(), ADVICE, String::new())
+        state: CheckState::Warn,
+        ..Finding::from_problems("seeds", found.collect(), ADVICE, String::new())
     })
 }
 
@@ -150,12 +155,15 @@ fn stale_seeds(cluster: &Cluster) -> Option<Finding> {
 fn brokers(facts: &Facts) -> Finding {
     const ADVICE: &str = "start the stopped brokers, or list running ones in --brokers or LOGCTL_BROKERS. If a broker \
          is running, check the firewall and that its listener (kafka.addr) is not bound to loopback";
-    let silent = facts.named.iter().filter_map(|(address, peer)| match peer {
-        Peer::Nobody(why) => Some(format!("cannot connect to {address} ({why})")),
-        Peer::Silent(why) => Some(format!("no broker at {address} ({why})")),
-        _ => None,
-    });
-    let mut found: Vec<String> = silent.collect();
+    let unreachable = facts
+        .bootstrap
+        .iter()
+        .filter_map(|(address, peer)| match peer {
+            Endpoint::Unreachable(why) => Some(format!("cannot connect to {address} ({why})")),
+            Endpoint::Unrecognized(why) => Some(format!("no broker at {address} ({why})")),
+            _ => None,
+        });
+    let mut found: Vec<String> = unreachable.collect();
     let health = facts.cluster.as_ref().map(|cluster| &cluster.health);
     if let Ok(health) = health
         && !health.dead_brokers.is_empty()
@@ -170,7 +178,7 @@ fn brokers(facts: &Facts) -> Finding {
         (None, true) => Finding::unknown("brokers", "not a Kafka listener"),
         _ => {
             let brokers = facts.kafka().map_or(0, |kafka| kafka.brokers.len());
-            Finding::of("brokers", found, ADVICE, count(brokers as u64, "broker"))
+            Finding::from_problems("brokers", found, ADVICE, count(brokers as u64, "broker"))
         }
     }
 }
@@ -179,15 +187,18 @@ fn brokers(facts: &Facts) -> Finding {
 fn ports(facts: &Facts) -> Finding {
     const ADVICE: &str = "--brokers and LOGCTL_BROKERS take the Kafka listener, by default port 9092. 9644 is the \
          HTTP port, and 9645 is the inter-broker port with the admin API (--rpc)";
-    let wrong = facts.named.iter().filter_map(|(address, peer)| match peer {
-        Peer::Web => Some(format!("{address} is a web server")),
-        Peer::Operators => Some(format!("{address} is the inter-broker port")),
-        _ => None,
-    });
+    let wrong = facts
+        .bootstrap
+        .iter()
+        .filter_map(|(address, peer)| match peer {
+            Endpoint::Http => Some(format!("{address} is a web server")),
+            Endpoint::AdminApi => Some(format!("{address} is the inter-broker port")),
+            _ => None,
+        });
     let wrong: Vec<String> = wrong.collect();
     match (facts.kafka(), wrong.is_empty()) {
         (None, true) => Finding::unknown("ports", "no broker has answered"),
-        _ => Finding::of("ports", wrong, ADVICE, String::new()),
+        _ => Finding::from_problems("ports", wrong, ADVICE, String::new()),
     }
 }
 
@@ -196,25 +207,28 @@ fn tls(facts: &Facts) -> Finding {
     const SERVER: &str = "set --tls or LOGCTL_TLS to a CA certificate file, or to a directory with certificates for mTLS";
     const CLIENT: &str = "that listener is plaintext: set security.protocol=PLAINTEXT in the client, or give the \
          broker a certificate (tls.cert_file)";
-    let servers = facts.named.iter().filter(|(_, peer)| *peer == Peer::Tls);
+    let servers = facts
+        .bootstrap
+        .iter()
+        .filter(|(_, peer)| *peer == Endpoint::Tls);
     let servers: Vec<String> = servers
         .map(|(address, _)| format!("{address} expects TLS"))
         .collect();
     if !servers.is_empty() {
-        return Finding::of("tls", servers, SERVER, String::new());
+        return Finding::from_problems("tls", servers, SERVER, String::new());
     }
     let Ok(cluster) = &facts.cluster else {
         return Finding::unknown("tls", "no broker reports TLS attempts");
     };
     let clients = cluster.brokers.iter().filter_map(|broker| {
         let client = &broker.vitals.as_ref()?.tls_client;
-        let said = format!(
+        let problem = format!(
             "a client at {client} speaks TLS to broker {}",
             broker.node_id
         );
-        (!client.is_empty()).then_some(said)
+        (!client.is_empty()).then_some(problem)
     });
-    Finding::of("tls", clients.collect(), CLIENT, String::new())
+    Finding::from_problems("tls", clients.collect(), CLIENT, String::new())
 }
 
 /// Reports advertised addresses that are unreachable from this machine or lead to another broker. A
@@ -239,15 +253,15 @@ fn addresses(facts: &Facts) -> Finding {
             let why = match peer {
                 _ if is_dead(broker) => return None,
                 _ if is_shared(broker, address) => "another broker advertises it too",
-                Peer::Kafka(there) if there.cluster != kafka.cluster => {
+                Endpoint::Kafka(there) if there.cluster != kafka.cluster => {
                     "another cluster answers there"
                 }
-                Peer::Kafka(there) if there.misdirected == Some(*broker) => {
+                Endpoint::Kafka(there) if there.misdirected == Some(*broker) => {
                     "another broker answers there"
                 }
-                Peer::Kafka(_) => return None,
-                Peer::Nobody(why) | Peer::Silent(why) => why,
-                Peer::Web | Peer::Operators | Peer::Tls => "not a Kafka listener",
+                Endpoint::Kafka(_) => return None,
+                Endpoint::Unreachable(why) | Endpoint::Unrecognized(why) => why,
+                Endpoint::Http | Endpoint::AdminApi | Endpoint::Tls => "not a Kafka listener",
             };
             Some(format!("broker {broker} sends clients to {address}: {why}"))
         });
@@ -255,17 +269,17 @@ fn addresses(facts: &Facts) -> Finding {
     if !facts.access_denied {
         wrong.extend(facts.cluster.as_ref().err().cloned());
     }
-    Finding::of("addresses", wrong, ADVICE, String::new())
+    Finding::from_problems("addresses", wrong, ADVICE, String::new())
 }
 
-fn vitals(cluster: &Cluster) -> impl Iterator<Item = (i32, &api::Vitals)> {
+fn vitals(cluster: &ClusterFacts) -> impl Iterator<Item = (i32, &api::Vitals)> {
     let brokers = cluster.brokers.iter();
     brokers.filter_map(|broker| Some((broker.node_id, broker.vitals.as_ref()?)))
 }
 
 const UNREPORTED: &str = "no broker reported this";
 
-fn clocks(check: &'static str, cluster: &Cluster) -> Finding {
+fn clocks(check: &'static str, cluster: &ClusterFacts) -> Finding {
     const ADVICE: &str = "synchronize all clocks with an NTP service such as chrony or systemd-timesyncd. Retention \
          and offset lookups by time depend on record timestamps";
     let Some(here) = cluster.clock_ahead_ms else {
@@ -273,19 +287,19 @@ fn clocks(check: &'static str, cluster: &Cluster) -> Finding {
     };
     let clocks = cluster.brokers.iter().filter_map(|broker| {
         let ahead = here + broker.clock_ahead_ms?;
-        let apart = Duration::from_millis(ahead.unsigned_abs());
+        let skew = Duration::from_millis(ahead.unsigned_abs());
         let way = if ahead > 0 { "ahead of" } else { "behind" };
-        let seconds = apart.as_secs();
-        let said = format!(
+        let seconds = skew.as_secs();
+        let problem = format!(
             "broker {} is {seconds} s {way} this machine",
             broker.node_id
         );
-        (apart > CLOCKS_APART_MAX).then_some(said)
+        (skew > CLOCK_SKEW_MAX).then_some(problem)
     });
-    Finding::of(check, clocks.collect(), ADVICE, String::new())
+    Finding::from_problems(check, clocks.collect(), ADVICE, String::new())
 }
 
-fn open_files(check: &'static str, cluster: &Cluster) -> Finding {
+fn open_files(check: &'static str, cluster: &ClusterFacts) -> Finding {
     const ADVICE: &str = "raise the limit of the broker's process and restart it: LimitNOFILE= in its systemd unit, \
                           ulimit -n in a shell, --ulimit nofile= for containers; 100000 is plenty";
     if vitals(cluster).next().is_none() {
@@ -296,10 +310,10 @@ fn open_files(check: &'static str, cluster: &Cluster) -> Finding {
         let is_low = max < OPEN_FILES_MIN || open as f64 > max as f64 * OPEN_FILES_SHARE_MAX;
         is_low.then(|| format!("broker {broker} has {open} open files, with a limit of {max}"))
     });
-    Finding::of(check, few.collect(), ADVICE, String::new())
+    Finding::from_problems(check, few.collect(), ADVICE, String::new())
 }
 
-fn disks(check: &'static str, cluster: &Cluster) -> Finding {
+fn disks(check: &'static str, cluster: &ClusterFacts) -> Finding {
     const ADVICE: &str = "shorten the retention of large topics, delete topics or enlarge the disk. A broker with a \
          nearly full disk rejects produce requests, and recovers automatically when space is freed";
     const SLOW_ADVICE: &str = "check the device for errors and for other programs' I/O; `logctl top` shows the flush time";
@@ -323,10 +337,10 @@ fn disks(check: &'static str, cluster: &Cluster) -> Finding {
     if found.is_empty() && vitals(cluster).next().is_none() {
         return Finding::unknown(check, UNREPORTED);
     }
-    Finding::of(check, found, advice, String::new())
+    Finding::from_problems(check, found, advice, String::new())
 }
 
-fn versions(check: &'static str, cluster: &Cluster) -> Finding {
+fn versions(check: &'static str, cluster: &ClusterFacts) -> Finding {
     const ADVICE: &str = "finish the rolling upgrade: new features become available when every broker supports them \
          (docs/upgrading.md)";
     let mut versions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
@@ -340,10 +354,10 @@ fn versions(check: &'static str, cluster: &Cluster) -> Finding {
     }
     let versions = versions.iter();
     let each = versions.map(|(version, brokers)| format!("{version} on {}", joined(brokers)));
-    Finding::of(check, each.collect(), ADVICE, String::new())
+    Finding::from_problems(check, each.collect(), ADVICE, String::new())
 }
 
-fn partitions(check: &'static str, cluster: &Cluster) -> Finding {
+fn partitions(check: &'static str, cluster: &ClusterFacts) -> Finding {
     const ADVICE: &str = "restart dead brokers first. `logctl cluster health` lists the offline and under-replicated \
          partitions; use `logctl partition recover` if a majority of a partition's replicas is \
          permanently lost";
@@ -370,10 +384,10 @@ fn partitions(check: &'static str, cluster: &Cluster) -> Finding {
             false => format!("{name} failed on broker {node}: {why}"),
         });
     }
-    Finding::of(check, found, ADVICE, String::new())
+    Finding::from_problems(check, found, ADVICE, String::new())
 }
 
-fn metadata(check: &'static str, cluster: &Cluster) -> Finding {
+fn metadata(check: &'static str, cluster: &ClusterFacts) -> Finding {
     const ADVICE: &str = "start the brokers that `logctl cluster quorum` shows as voters: without a majority there is \
          no controller, so topics and configs cannot be changed. If they are permanently lost, see \
          docs/disaster-recovery.md";
@@ -383,10 +397,10 @@ fn metadata(check: &'static str, cluster: &Cluster) -> Finding {
     } else if let missing @ 1.. = cluster.health.metadata_voters_missing {
         found.push(format!("{} missing", count(missing.into(), "voter")));
     }
-    Finding::of(check, found, ADVICE, String::new())
+    Finding::from_problems(check, found, ADVICE, String::new())
 }
 
-fn storage(check: &'static str, cluster: &Cluster) -> Finding {
+fn storage(check: &'static str, cluster: &ClusterFacts) -> Finding {
     const ADVICE: &str = "disks keep filling while these tasks are blocked; docs/full-disk.md#blocked-tasks has a \
          remedy for each cause";
     let Some(blocked) = &cluster.blocked else {
@@ -407,7 +421,7 @@ fn storage(check: &'static str, cluster: &Cluster) -> Finding {
         let (node, cause, detail) = (blocked.node_id, &blocked.cause, &blocked.detail);
         format!("{subject} blocked on broker {node} ({cause}): {detail}")
     });
-    Finding::of(check, found.collect(), ADVICE, String::new())
+    Finding::from_problems(check, found.collect(), ADVICE, String::new())
 }
 
 #[cfg(test)]

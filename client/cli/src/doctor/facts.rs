@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use logctl_common::access::Access;
+use logctl_common::access::ClientSecurity;
 use logctl_common::context::Context;
 use logctl_common::failure::Failure;
 use logd_client_core::ErrorCode;
@@ -14,25 +14,25 @@ use tokio::task::JoinSet;
 
 use super::probe;
 use crate::disk_alarms::{self, DiskAlarms};
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 /// What listens at an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Peer {
-    Kafka(Kafka),
+pub enum Endpoint {
+    Kafka(KafkaMetadata),
     /// The connection failed, for this reason.
-    Nobody(String),
+    Unreachable(String),
     /// The connection succeeded, but no known protocol responded.
-    Silent(String),
-    Web,
+    Unrecognized(String),
+    Http,
     /// A broker's inter-broker port, which serves the admin API.
-    Operators,
+    AdminApi,
     Tls,
 }
 
 /// The metadata that a Kafka listener returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Kafka {
+pub struct KafkaMetadata {
     pub cluster: String,
     /// The advertised address of each broker.
     pub brokers: BTreeMap<i32, String>,
@@ -42,7 +42,7 @@ pub struct Kafka {
 
 /// The responses of the admin API.
 #[derive(Clone, Debug, Default)]
-pub struct Cluster {
+pub struct ClusterFacts {
     pub brokers: Vec<api::Broker>,
     pub health: api::HealthResponse,
     pub disk_alarms: DiskAlarms,
@@ -55,30 +55,32 @@ pub struct Cluster {
 #[derive(Clone, Debug)]
 pub struct Facts {
     /// The bootstrap addresses that the user gave, and what listens there.
-    pub named: Vec<(String, Peer)>,
+    pub bootstrap: Vec<(String, Endpoint)>,
     /// Each broker's ID and advertised address, and what listens there.
-    pub advertised: Vec<(i32, String, Peer)>,
+    pub advertised: Vec<(i32, String, Endpoint)>,
     /// The admin API's responses, or the reason why it could not be used.
-    pub cluster: Result<Cluster, String>,
+    pub cluster: Result<ClusterFacts, String>,
     /// `cluster` is an error because this user may not use the admin API, which is not a fault of the cluster.
     pub access_denied: bool,
 }
 
 impl Facts {
     /// The metadata from the first bootstrap broker that responded.
-    pub fn kafka(&self) -> Option<&Kafka> {
-        self.named.iter().find_map(|(_, peer)| match peer {
-            Peer::Kafka(kafka) => Some(kafka),
+    pub fn kafka(&self) -> Option<&KafkaMetadata> {
+        self.bootstrap.iter().find_map(|(_, peer)| match peer {
+            Endpoint::Kafka(kafka) => Some(kafka),
             _ => None,
         })
     }
 }
 
-pub async fn gather(context: &Context, operator: Operator, within: Duration) -> Facts {
-    let (mut facts, cluster) =
-        tokio::join!(clients_side(context, within), cluster(context, operator));
+pub async fn gather(context: &Context, operator: OperatorClient, timeout: Duration) -> Facts {
+    let (mut facts, cluster) = tokio::join!(
+        probe_kafka_listeners(context, timeout),
+        cluster(context, operator)
+    );
     if let Err(
-        failure @ Failure::Told {
+        failure @ Failure::Reported {
             hint: Some(hint), ..
         },
     ) = &cluster
@@ -90,18 +92,18 @@ pub async fn gather(context: &Context, operator: Operator, within: Duration) -> 
         ));
     }
     facts.cluster = cluster.map_err(|failure| match failure {
-        Failure::Told { message, .. } => message,
+        Failure::Reported { message, .. } => message,
         Failure::ClosedPipe => String::new(),
     });
     facts
 }
 
-async fn clients_side(context: &Context, within: Duration) -> Facts {
-    let (named, access) = (&context.brokers, &context.access);
-    let found = peers(named.clone(), access, within).await;
+async fn probe_kafka_listeners(context: &Context, timeout: Duration) -> Facts {
+    let (bootstrap, access) = (&context.brokers, &context.access);
+    let found = probe_all(bootstrap.clone(), access, timeout).await;
     let of = |address: &String| found.get(address).cloned();
     let mut facts = Facts {
-        named: named
+        bootstrap: bootstrap
             .iter()
             .filter_map(|a| Some((a.clone(), of(a)?)))
             .collect(),
@@ -109,57 +111,59 @@ async fn clients_side(context: &Context, within: Duration) -> Facts {
         cluster: Err(String::new()),
         access_denied: false,
     };
-    let told = facts.kafka().cloned().unwrap_or_default().brokers;
-    let others = told
+    let advertised_addresses = facts.kafka().cloned().unwrap_or_default().brokers;
+    let others = advertised_addresses
         .values()
         .filter(|address| !found.contains_key(*address));
-    let others = peers(others.cloned().collect(), access, within).await;
-    let advertised = told.into_iter().filter_map(|(broker, address)| {
-        let peer = found.get(&address).or_else(|| others.get(&address))?;
-        Some((broker, address, peer.clone()))
-    });
+    let others = probe_all(others.cloned().collect(), access, timeout).await;
+    let advertised = advertised_addresses
+        .into_iter()
+        .filter_map(|(broker, address)| {
+            let peer = found.get(&address).or_else(|| others.get(&address))?;
+            Some((broker, address, peer.clone()))
+        });
     facts.advertised = advertised.collect();
     facts
 }
 
-async fn peers(
+async fn probe_all(
     addresses: Vec<String>,
-    access: &Access,
-    within: Duration,
-) -> BTreeMap<String, Peer> {
-    let mut asking = JoinSet::new();
+    access: &ClientSecurity,
+    timeout: Duration,
+) -> BTreeMap<String, Endpoint> {
+    let mut probes = JoinSet::new();
     for address in addresses {
         let access = access.clone();
-        asking.spawn(async move {
-            let peer = probe::peer(&address, &access, within).await;
+        probes.spawn(async move {
+            let peer = probe::detect_endpoint(&address, &access, timeout).await;
             (address, peer)
         });
     }
-    asking.join_all().await.into_iter().collect()
+    probes.join_all().await.into_iter().collect()
 }
 
-async fn cluster(context: &Context, mut operator: Operator) -> Result<Cluster, Failure> {
+async fn cluster(context: &Context, mut operator: OperatorClient) -> Result<ClusterFacts, Failure> {
     // The clock is not read in the first request, because the time to connect would be mistaken for
     // clock skew.
     let brokers = operator.cluster().await?.brokers;
     let health = operator.health().await?;
     let before = now_ms();
-    let told = operator.ask("a broker", |mut client| async move {
+    let response = operator.call_admin("a broker", |mut client| async move {
         client.describe_broker(api::DescribeBrokerRequest {}).await
     });
-    let vitals = told.await?.vitals;
-    let between = before + (now_ms() - before) / 2;
-    let blocked = operator.ask("blocked tasks", |mut client| async move {
+    let vitals = response.await?.vitals;
+    let midpoint_ms = before + (now_ms() - before) / 2;
+    let blocked = operator.call_admin("blocked tasks", |mut client| async move {
         let request = api::ListBlockedTasksRequest { local: false };
         client.list_blocked_tasks(request).await
     });
     let blocked = blocked.await.ok();
-    Ok(Cluster {
+    Ok(ClusterFacts {
         blocked,
         brokers,
         disk_alarms: disk_alarms::fetch(context, &mut operator, &health.slow_disks).await,
         health,
-        clock_ahead_ms: vitals.map(|vitals| vitals.clock_ms - between),
+        clock_ahead_ms: vitals.map(|vitals| vitals.clock_ms - midpoint_ms),
     })
 }
 

@@ -12,19 +12,19 @@ mod services;
 
 use std::time::Duration;
 
-use checks::{Finding, State};
+use checks::{CheckState, Finding};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table};
+use logctl_common::output::{Printable, Table};
 use serde::Serialize;
 
 use crate::backup::health::RemoteHealth;
 use crate::mirror::health::MirrorHealth;
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 use crate::placement;
 
 /// A broker that takes longer to respond is reported.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Serialize)]
 struct Diagnosis {
@@ -32,7 +32,7 @@ struct Diagnosis {
     checks: Vec<Finding>,
 }
 
-impl Shown for Diagnosis {
+impl Printable for Diagnosis {
     fn table(&self) -> String {
         let mut table = Table::new(&["CHECK", "STATE", "DETAIL"]);
         for found in &self.checks {
@@ -51,20 +51,20 @@ impl Shown for Diagnosis {
         text
     }
 
-    fn alarm(&self) -> Option<&'static str> {
-        Some(State::Bad.name())
+    fn highlighted_word(&self) -> Option<&'static str> {
+        Some(CheckState::Bad.name())
     }
 }
 
 /// The first problem of the backup, and that of the mirrors.
-async fn copy_warnings(operator: &mut Operator) -> Vec<Finding> {
+async fn copy_warnings(operator: &mut OperatorClient) -> Vec<Finding> {
     let remote = RemoteHealth::fetch(operator).await.map(|r| r.warnings);
     let mirrors = MirrorHealth::fetch(operator).await.map(|m| m.warnings);
     let all = [("remote", "backup", remote), ("mirrors", "mirror", mirrors)];
     let findings = all.into_iter().filter_map(|(check, command, warnings)| {
         Some(Finding {
             check,
-            state: State::Warn,
+            state: CheckState::Warn,
             detail: warnings?.into_iter().next()?,
             advice: Some(format!("`logctl {command} status` shows all problems")),
         })
@@ -73,30 +73,30 @@ async fn copy_warnings(operator: &mut Operator) -> Vec<Finding> {
 }
 
 /// Each text includes its remedy.
-async fn placement_warnings(operator: &mut Operator) -> Vec<Finding> {
+async fn placement_warnings(operator: &mut OperatorClient) -> Vec<Finding> {
     let rows = placement::summarize(&placement::fetch(operator).await);
     let findings = rows.into_iter().map(|(_, detail)| Finding {
         check: "placement",
-        state: State::Warn,
+        state: CheckState::Warn,
         detail,
         advice: None,
     });
     findings.collect()
 }
 
-pub async fn run(context: &Context, rpc: Rpc) -> Result<Exit, Failure> {
-    let within = context.timeout_or(PATIENCE);
-    let facts = facts::gather(context, Operator::new(context, rpc.clone()), within).await;
-    let mut checks = checks::all(&facts);
+pub async fn run(context: &Context, rpc: RpcOptions) -> Result<Exit, Failure> {
+    let timeout = context.timeout_or(PROBE_TIMEOUT);
+    let facts = facts::gather(context, OperatorClient::new(context, rpc.clone()), timeout).await;
+    let mut checks = checks::run_all(&facts);
     if facts.kafka().is_some() {
-        checks.extend(services::check(context, &facts, within).await);
+        checks.extend(services::check(context, &facts, timeout).await);
     }
     if facts.cluster.is_ok() {
-        let mut operator = Operator::new(context, rpc);
+        let mut operator = OperatorClient::new(context, rpc);
         checks.extend(placement_warnings(&mut operator).await);
         checks.extend(copy_warnings(&mut operator).await);
     }
-    let healthy = checks.iter().all(|found| found.state != State::Bad);
+    let healthy = checks.iter().all(|found| found.state != CheckState::Bad);
     context.out.show(&Diagnosis { healthy, checks })?;
     Ok(match healthy {
         true => Exit::Done,
@@ -117,8 +117,8 @@ mod tests {
             advice: advice.map(str::to_owned),
         };
         let checks = vec![
-            found("ports", State::Ok, "", None),
-            found("clocks", State::Bad, "broker 2: 1m", Some("set it")),
+            found("ports", CheckState::Ok, "", None),
+            found("clocks", CheckState::Bad, "broker 2: 1m", Some("set it")),
         ];
         let healthy = false;
         let table = "\

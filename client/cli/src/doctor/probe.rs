@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use logctl_common::access::Access;
+use logctl_common::access::ClientSecurity;
 use logd_client_core::error::RequestError;
 use logd_client_core::raw::RawConnection;
 use logd_client_core::{Client, ErrorCode, RetryPolicy};
@@ -15,11 +15,11 @@ use logd_proto::messages::ApiVersionsRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::facts::{Kafka, Peer};
+use super::facts::{Endpoint, KafkaMetadata};
 use crate::operator;
 
 /// What a browser would send.
-const HTTP: &[u8] = b"GET / HTTP/1.1\r\nHost: logctl\r\nConnection: close\r\n\r\n";
+const HTTP_REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: logctl\r\nConnection: close\r\n\r\n";
 
 /// A minimal TLS ClientHello that offers five cipher suites. A TLS server responds with a
 /// ServerHello or an alert.
@@ -34,45 +34,59 @@ fn tls_hello() -> Vec<u8> {
 }
 
 /// Detects what listens at `address`.
-pub(super) async fn peer(address: &str, access: &Access, within: Duration) -> Peer {
+pub(super) async fn detect_endpoint(
+    address: &str,
+    access: &ClientSecurity,
+    timeout: Duration,
+) -> Endpoint {
     // Half of the time is for the Kafka protocol, and half for the other probes.
-    let within = within / 2;
-    match tokio::time::timeout(within, kafka(address, access, within)).await {
-        Ok(Ok(kafka)) => Peer::Kafka(kafka),
-        Ok(Err(RequestError::Connect { source, .. })) => Peer::Nobody(source.to_string()),
+    let timeout = timeout / 2;
+    match tokio::time::timeout(timeout, probe_kafka(address, access, timeout)).await {
+        Ok(Ok(kafka)) => Endpoint::Kafka(kafka),
+        Ok(Err(RequestError::Connect { source, .. })) => Endpoint::Unreachable(source.to_string()),
         // This is a broker with TLS or authentication, and the error says why it rejected the
         // client.
         Ok(Err(error @ (RequestError::Tls { .. } | RequestError::Login { .. })))
             if access.tls.is_some() =>
         {
-            Peer::Silent(error.to_string())
+            Endpoint::Unrecognized(error.to_string())
         }
-        Ok(Err(error)) => other(address, within, error.to_string()).await,
-        Err(_) => other(address, within, format!("no answer within {within:?}")).await,
+        Ok(Err(error)) => probe_other_protocols(address, timeout, error.to_string()).await,
+        Err(_) => {
+            probe_other_protocols(address, timeout, format!("no answer within {timeout:?}")).await
+        }
     }
 }
 
-async fn kafka(address: &str, access: &Access, within: Duration) -> Result<Kafka, RequestError> {
+async fn probe_kafka(
+    address: &str,
+    access: &ClientSecurity,
+    timeout: Duration,
+) -> Result<KafkaMetadata, RequestError> {
     let client = access
         .client([address])
-        .connect_timeout(within)
-        .request_timeout(within)
+        .connect_timeout(timeout)
+        .request_timeout(timeout)
         .retry(RetryPolicy::until(Duration::ZERO));
     let client = client.connect().await?;
-    let told = client.admin().describe_cluster().await;
-    let told = told.map_err(|error| match error {
+    let description = client.admin().describe_cluster().await;
+    let description = description.map_err(|error| match error {
         logd_client_core::error::AdminError::Request(error) => error,
         error => RequestError::NoBroker {
             tried: vec![error.to_string()],
         },
     })?;
-    let cluster = told.id.unwrap_or_default();
-    let misdirected = match told.brokers.iter().find(|broker| broker.addr == address) {
+    let cluster = description.id.unwrap_or_default();
+    let misdirected = match description
+        .brokers
+        .iter()
+        .find(|broker| broker.addr == address)
+    {
         Some(broker) if is_another_broker(&client, &cluster, broker.id).await? => Some(broker.id),
         _ => None,
     };
-    let brokers = told.brokers.into_iter();
-    Ok(Kafka {
+    let brokers = description.brokers.into_iter();
+    Ok(KafkaMetadata {
         cluster,
         brokers: brokers.map(|broker| (broker.id, broker.addr)).collect(),
         misdirected,
@@ -85,9 +99,9 @@ async fn is_another_broker(
     cluster: &str,
     node_id: i32,
 ) -> Result<bool, RequestError> {
-    const NAMES_BROKER: i16 = 5;
+    const VERSION_WITH_NODE_ID: i16 = 5;
     let connection = RawConnection::open(client, node_id).await?;
-    if !connection.supports(ApiKey::ApiVersions, NAMES_BROKER) {
+    if !connection.supports(ApiKey::ApiVersions, VERSION_WITH_NODE_ID) {
         return Ok(false);
     }
     let request = message!(ApiVersionsRequest {
@@ -96,41 +110,41 @@ async fn is_another_broker(
         cluster_id: Some(cluster.into()),
         node_id,
     });
-    let response = connection.call(&request, NAMES_BROKER).await?;
+    let response = connection.call(&request, VERSION_WITH_NODE_ID).await?;
     Ok(response.error_code == ErrorCode::RebootstrapRequired.code())
 }
 
 /// Probes an address that accepted the connection but does not speak the Kafka protocol.
-async fn other(address: &str, within: Duration, why: String) -> Peer {
-    let (operators, http, tls) = tokio::join!(
-        operator::knock(address.to_owned(), None, within, None),
-        answer(address, HTTP, within),
-        speaks_tls(address, within),
+async fn probe_other_protocols(address: &str, timeout: Duration, why: String) -> Endpoint {
+    let (admin_api, http, tls) = tokio::join!(
+        operator::connect_and_verify(address.to_owned(), None, timeout, None),
+        response_prefix(address, HTTP_REQUEST, timeout),
+        speaks_tls(address, timeout),
     );
-    match (operators, http.as_deref(), tls) {
-        (Ok(_), ..) => Peer::Operators,
-        (_, Some(b"HTTP"), _) => Peer::Web,
-        (.., true) => Peer::Tls,
-        _ => Peer::Silent(why),
+    match (admin_api, http.as_deref(), tls) {
+        (Ok(_), ..) => Endpoint::AdminApi,
+        (_, Some(b"HTTP"), _) => Endpoint::Http,
+        (.., true) => Endpoint::Tls,
+        _ => Endpoint::Unrecognized(why),
     }
 }
 
 /// Needs no certificate, and verifies none.
-pub async fn speaks_tls(address: &str, within: Duration) -> bool {
-    let response = answer(address, &tls_hello(), within).await;
+pub async fn speaks_tls(address: &str, timeout: Duration) -> bool {
+    let response = response_prefix(address, &tls_hello(), timeout).await;
     matches!(response.as_deref(), Some([0x15 | 0x16, 3, ..]))
 }
 
 /// Sends `request` and returns the first four bytes of the response.
-async fn answer(address: &str, question: &[u8], within: Duration) -> Option<Vec<u8>> {
-    let asked = async {
+async fn response_prefix(address: &str, request: &[u8], timeout: Duration) -> Option<Vec<u8>> {
+    let exchange = async {
         let mut stream = TcpStream::connect(address).await.ok()?;
-        stream.write_all(question).await.ok()?;
+        stream.write_all(request).await.ok()?;
         let mut first = vec![0; 4];
         stream.read_exact(&mut first).await.ok()?;
         Some(first)
     };
-    tokio::time::timeout(within, asked).await.ok().flatten()
+    tokio::time::timeout(timeout, exchange).await.ok().flatten()
 }
 
 #[cfg(test)]

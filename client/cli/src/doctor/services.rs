@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use logctl_common::context::Context;
-use logctl_common::endpoints::from_here;
+use logctl_common::endpoints::resolve_wildcard;
 use logd_client_core::Admin;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::checks::{Finding, State};
-use super::facts::{Facts, Peer};
+use super::checks::{CheckState, Finding};
+use super::facts::{Endpoint, Facts};
 
 /// Each service, and the config in which a broker reports its address.
 const SERVICES: [(&str, &str); 3] = [
@@ -26,7 +26,7 @@ const SERVICES_ADVICE: &str = "open that port to clients. A service takes the ho
 const ADMIN_ADVICE: &str = "logctl needs only one broker's admin API, or --rpc. Brokers need each other's, and advertise it \
      with --rpc-advertise HOST:PORT (rpc.advertise)";
 
-enum Outcome {
+enum ProbeOutcome {
     /// The service is off, or meant for the broker's own machine.
     NotOffered,
     Reachable,
@@ -36,14 +36,14 @@ enum Outcome {
 
 /// There is a finding for the services only if a broker offers one, and for the admin API only if it is a warning.
 pub async fn check(context: &Context, facts: &Facts, within: Duration) -> Vec<Finding> {
-    let admin = &context.for_one_question().admin();
+    let admin = &context.single_request_client().admin();
     let brokers = facts.advertised.iter();
-    let brokers = brokers.filter(|(.., peer)| matches!(peer, Peer::Kafka(_)));
+    let brokers = brokers.filter(|(.., peer)| matches!(peer, Endpoint::Kafka(_)));
     let probes = brokers.flat_map(|(broker, kafka, _)| {
         SERVICES.map(|service| probe_service(admin, *broker, kafka, service, within))
     });
     let (outcomes, admin_api) = tokio::join!(join_all(probes), admin_api(facts, within));
-    judge(outcomes).into_iter().chain(admin_api).collect()
+    summarize(outcomes).into_iter().chain(admin_api).collect()
 }
 
 async fn probe_service(
@@ -52,33 +52,34 @@ async fn probe_service(
     kafka: &str,
     (service, config): (&str, &str),
     within: Duration,
-) -> Outcome {
-    let Ok(Ok(setting)) = timeout(within, admin.broker_setting(broker, config)).await else {
-        return Outcome::Unknown(format!("broker {broker} has not reported its {service}"));
+) -> ProbeOutcome {
+    let Ok(Ok(setting)) = timeout(within, admin.describe_broker_config(broker, config)).await
+    else {
+        return ProbeOutcome::Unknown(format!("broker {broker} has not reported its {service}"));
     };
     let value = setting
         .and_then(|setting| setting.value)
         .unwrap_or_default();
-    let address = from_here(value.rsplit("://").next().unwrap_or_default(), kafka);
+    let address = resolve_wildcard(value.rsplit("://").next().unwrap_or_default(), kafka);
     if address.is_empty() || (is_loopback(&address) && !is_loopback(kafka)) {
-        return Outcome::NotOffered;
+        return ProbeOutcome::NotOffered;
     }
     match connect(&address, within).await {
-        Ok(()) => Outcome::Reachable,
-        Err(why) => Outcome::Unreachable(format!(
+        Ok(()) => ProbeOutcome::Reachable,
+        Err(why) => ProbeOutcome::Unreachable(format!(
             "broker {broker} advertises its {service} at {address}: {why}"
         )),
     }
 }
 
-fn judge(outcomes: Vec<Outcome>) -> Option<Finding> {
+fn summarize(outcomes: Vec<ProbeOutcome>) -> Option<Finding> {
     let (mut is_offered, mut unreachable, mut unknown) = (false, Vec::new(), None);
     for outcome in outcomes {
         match outcome {
-            Outcome::NotOffered => {}
-            Outcome::Reachable => is_offered = true,
-            Outcome::Unreachable(why) => unreachable.push(why),
-            Outcome::Unknown(why) => unknown = Some(why),
+            ProbeOutcome::NotOffered => {}
+            ProbeOutcome::Reachable => is_offered = true,
+            ProbeOutcome::Unreachable(why) => unreachable.push(why),
+            ProbeOutcome::Unknown(why) => unknown = Some(why),
         }
     }
     match unknown {
@@ -86,7 +87,7 @@ fn judge(outcomes: Vec<Outcome>) -> Option<Finding> {
             is_offered.then(|| Finding::unknown("services", why))
         }
         _ if unreachable.is_empty() && !is_offered => None,
-        _ => Some(Finding::of(
+        _ => Some(Finding::from_problems(
             "services",
             unreachable,
             SERVICES_ADVICE,
@@ -102,7 +103,7 @@ async fn admin_api(facts: &Facts, within: Duration) -> Option<Finding> {
         .map(|broker| async move {
             let mut advertised = facts.advertised.iter();
             let (_, kafka, _) = advertised.find(|(id, ..)| *id == broker.node_id)?;
-            let address = from_here(&broker.rpc_address, kafka);
+            let address = resolve_wildcard(&broker.rpc_address, kafka);
             if is_loopback(&address) && !is_loopback(kafka) {
                 return None;
             }
@@ -114,8 +115,8 @@ async fn admin_api(facts: &Facts, within: Duration) -> Option<Finding> {
         });
     let unreachable: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
     (!unreachable.is_empty()).then(|| Finding {
-        state: State::Warn,
-        ..Finding::of("admin API", unreachable, ADMIN_ADVICE, String::new())
+        state: CheckState::Warn,
+        ..Finding::from_problems("admin API", unreachable, ADMIN_ADVICE, String::new())
     })
 }
 

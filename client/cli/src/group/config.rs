@@ -6,7 +6,7 @@ use clap::Args;
 use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table};
+use logctl_common::output::{Printable, Table};
 use serde::Serialize;
 
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ struct GroupSettingRow {
 #[serde(transparent)]
 struct GroupSettingTable(Vec<GroupSettingRow>);
 
-impl Shown for GroupSettingTable {
+impl Printable for GroupSettingTable {
     fn table(&self) -> String {
         let mut table = Table::new(&["SETTING", "VALUE", "SOURCE"]);
         for setting in &self.0 {
@@ -74,7 +74,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
     let (admin, group) = (context.connect().await?.admin(), &options.group);
     if !changes.is_empty() {
-        admin.alter_group_settings(group, &changes).await?;
+        admin.alter_group_configs(group, &changes).await?;
         let changed = changes.iter().map(|(name, new)| GroupSettingChange {
             group,
             name,
@@ -89,11 +89,11 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         return Ok(Exit::Done);
     }
     let settings = admin
-        .group_settings(group)
+        .describe_group_configs(group)
         .await?
         .into_iter()
         .map(|setting| GroupSettingRow {
-            is_default: !setting.is_own,
+            is_default: !setting.is_override,
             name: setting.name,
             value: setting.value.unwrap_or_default(),
         });

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use clap::Args;
 use logctl_common::confirm;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Shown, Table};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Printable, Table};
 use logctl_common::signals::Signals;
 use logd_client_core::{Admin, ErrorCode};
 use serde::Serialize;
 
-use super::{changing, describe, in_use, refused};
-use crate::topic::Problem;
+use super::{await_change, describe, explain_rejection, in_use_failure};
+use crate::topic::ErrorDetails;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -28,18 +28,18 @@ pub struct Options {
 }
 
 #[derive(Debug, Serialize)]
-struct Deleted {
+struct GroupDeletion {
     group: String,
     /// `deleted`, `failed`, or `kept` if the user declined.
     status: &'static str,
-    error: Option<Problem>,
+    error: Option<ErrorDetails>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllDeleted(Vec<Deleted>);
+struct GroupDeletions(Vec<GroupDeletion>);
 
-impl Shown for AllDeleted {
+impl Printable for GroupDeletions {
     fn table(&self) -> String {
         let mut table = Table::new(&["GROUP", "STATUS"]);
         for deleted in &self.0 {
@@ -50,32 +50,32 @@ impl Shown for AllDeleted {
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    confirm::must_be_able_to_ask(options.yes, "deleting")?;
+    confirm::require_terminal_or_yes(options.yes, "deleting")?;
     let admin = context.connect().await?.admin();
-    let stock = stock(&admin, &options.groups).await?;
-    if !options.yes && !confirm::agreed(&stock, confirm::DELETE)? {
-        let kept = options.groups.into_iter().map(|group| Deleted {
+    let preview = preview_table(&admin, &options.groups).await?;
+    if !options.yes && !confirm::prompt(&preview, confirm::DELETE)? {
+        let kept = options.groups.into_iter().map(|group| GroupDeletion {
             group,
             status: "kept",
             error: None,
         });
-        context.out.show(&AllDeleted(kept.collect()))?;
+        context.out.show(&GroupDeletions(kept.collect()))?;
         context.out.note("nothing was deleted");
         return Ok(Exit::Failed);
     }
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut all = Vec::new();
     let mut interrupted = None;
     let mut signals = Signals::listen();
     for group in options.groups {
         let failure = delete(&admin, &mut signals, &group).await;
         match &failure {
-            None => tally.done(),
-            Some(failure) => tally.failed(context.out.fail(failure)),
+            None => tally.record_success(),
+            Some(failure) => tally.record_failure(context.out.fail(failure)),
         }
         let status = failure.as_ref().map_or("deleted", |_| "failed");
-        let error = failure.as_ref().and_then(Problem::of);
-        all.push(Deleted {
+        let error = failure.as_ref().and_then(ErrorDetails::from_failure);
+        all.push(GroupDeletion {
             group,
             status,
             error,
@@ -86,21 +86,21 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             break;
         }
     }
-    context.out.show(&AllDeleted(all))?;
+    context.out.show(&GroupDeletions(all))?;
     Ok(interrupted.unwrap_or_else(|| tally.exit()))
 }
 
 /// Renders the table for the confirmation prompt, with the topics in which the groups have
 /// committed offsets.
-async fn stock(admin: &Admin, groups: &[String]) -> Result<String, Failure> {
+async fn preview_table(admin: &Admin, groups: &[String]) -> Result<String, Failure> {
     let mut table = Table::new(&["GROUP", ">PARTITIONS", "TOPICS"]);
     for id in groups {
         let group = admin.describe_group(id).await?;
-        let committed = admin.group_offsets(id).await?;
+        let committed = admin.list_group_offsets(id).await?;
         if group.state == "Dead" && committed.is_empty() {
-            return Err(describe::unknown(admin, id).await);
+            return Err(describe::unknown_group(admin, id).await);
         }
-        if let Some(failure) = in_use(&group) {
+        if let Some(failure) = in_use_failure(&group) {
             return Err(failure);
         }
         let partitions = committed.len().to_string();
@@ -113,12 +113,12 @@ async fn stock(admin: &Admin, groups: &[String]) -> Result<String, Failure> {
 
 /// Deletes one group. Returns the failure, if any.
 async fn delete(admin: &Admin, signals: &mut Signals, id: &str) -> Option<Failure> {
-    match changing(signals.next(), id, admin.delete_group(id)).await {
+    match await_change(signals.next(), id, admin.delete_group(id)).await {
         Ok(Ok(())) => None,
         // The group existed a moment ago. Either another client deleted it, or this one did and the
         // response was lost.
         Ok(Err(error)) if error.kafka_code() == Some(ErrorCode::GroupIdNotFound) => None,
-        Ok(Err(error)) => Some(refused(admin, id, error).await),
+        Ok(Err(error)) => Some(explain_rejection(admin, id, error).await),
         Err(failure) => Some(failure),
     }
 }

@@ -8,28 +8,28 @@ use clap::Args;
 use logctl_common::confirm;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table};
+use logctl_common::output::{Printable, Table};
 use logctl_common::signals::Signals;
 use logd_client_core::error::{AdminError, RefusedOffset};
 use logd_client_core::{Admin, CommittedOffset, ErrorCode};
 use serde::Serialize;
 
-use super::narrow::Narrow;
-use super::{changing, describe};
+use super::partition_filter::PartitionFilter;
+use super::{await_change, describe};
 
 #[derive(Debug, Args)]
 pub struct Options {
     /// Consumer group id
     group: String,
     #[command(flatten)]
-    narrow: Narrow,
+    narrow: PartitionFilter,
     /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
 
 #[derive(Debug, Serialize)]
-struct Deleted {
+struct OffsetDeletion {
     topic: String,
     partition: i32,
     /// The offset that was committed before the deletion.
@@ -40,24 +40,24 @@ struct Deleted {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllDeleted(Vec<Deleted>);
+struct OffsetDeletions(Vec<OffsetDeletion>);
 
-impl AllDeleted {
+impl OffsetDeletions {
     fn new(
         committed: &[CommittedOffset],
         status: impl Fn(&CommittedOffset) -> &'static str,
     ) -> Self {
-        let rows = committed.iter().map(|at| Deleted {
+        let rows = committed.iter().map(|at| OffsetDeletion {
             topic: at.topic.clone(),
             partition: at.partition,
             committed_offset: at.offset,
             status: status(at),
         });
-        AllDeleted(rows.collect())
+        OffsetDeletions(rows.collect())
     }
 }
 
-impl Shown for AllDeleted {
+impl Printable for OffsetDeletions {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", "STATUS"]);
         for row in &self.0 {
@@ -73,19 +73,21 @@ impl Shown for AllDeleted {
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    let (id, narrow) = (&options.group, &options.narrow);
-    if narrow.is_everything() {
+    let (id, filter) = (&options.group, &options.narrow);
+    if filter.selects_all() {
         let failure = Failure::usage("select offsets with --topic or --partition");
         return Err(
             failure.hint("use `logctl group delete` to delete a group with all its offsets")
         );
     }
-    confirm::must_be_able_to_ask(options.yes, "deleting")?;
+    confirm::require_terminal_or_yes(options.yes, "deleting")?;
     let admin = context.connect().await?.admin();
-    let committed = committed(&admin, id, narrow).await?;
-    let stock = AllDeleted::new(&committed, |_| "committed").table();
-    if !options.yes && !confirm::agreed(&stock, confirm::DELETE)? {
-        context.out.show(&AllDeleted::new(&committed, |_| "kept"))?;
+    let committed = selected_offsets(&admin, id, filter).await?;
+    let preview = OffsetDeletions::new(&committed, |_| "committed").table();
+    if !options.yes && !confirm::prompt(&preview, confirm::DELETE)? {
+        context
+            .out
+            .show(&OffsetDeletions::new(&committed, |_| "kept"))?;
         context.out.note("nothing was deleted");
         return Ok(Exit::Failed);
     }
@@ -95,7 +97,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         refused.any(|other| other.topic == at.topic && other.partition == at.partition)
     };
     let status = |at: &CommittedOffset| if is_refused(at) { "failed" } else { "deleted" };
-    context.out.show(&AllDeleted::new(&committed, status))?;
+    context
+        .out
+        .show(&OffsetDeletions::new(&committed, status))?;
     match refused.first().map(|first| first.code) {
         None => Ok(Exit::Done),
         Some(code) => {
@@ -112,26 +116,26 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
 }
 
 /// Returns the group's committed offsets that the filter selects.
-async fn committed(
+async fn selected_offsets(
     admin: &Admin,
     id: &str,
-    narrow: &Narrow,
+    filter: &PartitionFilter,
 ) -> Result<Vec<CommittedOffset>, Failure> {
-    let all = admin.group_offsets(id).await?;
+    let all = admin.list_group_offsets(id).await?;
     if all.is_empty() && admin.describe_group(id).await?.state == "Dead" {
-        return Err(describe::unknown(admin, id).await);
+        return Err(describe::unknown_group(admin, id).await);
     }
     let keys: Vec<(String, i32)> = all
         .iter()
         .map(|at| (at.topic.clone(), at.partition))
         .collect();
-    if let Some(missing) = narrow.missing(keys.iter()) {
+    if let Some(missing) = filter.first_missing(keys.iter()) {
         let message = format!("group {id:?} has no committed offsets for {missing}");
         return Err(Failure::not_found(message).hint("`logctl group describe` shows its offsets"));
     }
-    let meant = all.into_iter();
-    Ok(meant
-        .filter(|at| narrow.has(&at.topic, at.partition))
+    let offsets = all.into_iter();
+    Ok(offsets
+        .filter(|at| filter.selects(&at.topic, at.partition))
         .collect())
 }
 
@@ -144,7 +148,7 @@ async fn delete(
     let partitions = committed.iter().map(|at| (at.topic.clone(), at.partition));
     let partitions: Vec<(String, i32)> = partitions.collect();
     let change = admin.delete_group_offsets(id, &partitions);
-    match changing(Signals::listen().next(), id, change).await? {
+    match await_change(Signals::listen().next(), id, change).await? {
         Ok(()) => Ok(Vec::new()),
         Err(AdminError::Offsets { refused, .. }) => Ok(refused),
         // An earlier attempt, whose response was lost, deleted the group's last offsets and thereby

@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use jiff::Timestamp;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
 use logctl_common::lookup;
-use logctl_common::output::{Format, Shown, Table, count, joined, or_dash};
+use logctl_common::output::{Format, Printable, Table, count, joined, or_dash};
 use logd_client_core::error::{AdminError, ConsumeError, MetadataError};
 use logd_client_core::{Admin, ErrorCode, GroupDescription, GroupMember, OffsetAt, TopicInfo};
 use logd_client_tools::inspect::times;
 use serde::Serialize;
 
-use super::some;
+use super::non_empty;
 use super::time_lag::{self, TimeLag};
-use crate::watch::changes;
+use crate::watch::print_changes;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -31,7 +31,7 @@ pub struct Options {
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Described {
+pub(super) struct GroupReport {
     pub group: String,
     pub state: String,
     pub protocol_type: Option<String>,
@@ -51,30 +51,30 @@ pub(super) struct Described {
     /// Why the timestamp of a record could not be read.
     #[serde(skip)]
     pub timestamp_error: Option<String>,
-    pub members: Vec<Member>,
-    pub partitions: Vec<Partition>,
+    pub members: Vec<MemberReport>,
+    pub partitions: Vec<PartitionReport>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Member {
+pub(super) struct MemberReport {
     member: String,
     client_id: String,
     host: String,
-    assigned: Vec<Assigned>,
+    assigned: Vec<AssignedPartition>,
     instance_id: Option<String>,
     member_epoch: Option<i32>,
     /// Null in a classic group.
-    target_assignment: Option<Vec<Assigned>>,
+    target_assignment: Option<Vec<AssignedPartition>>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Assigned {
+struct AssignedPartition {
     topic: String,
     partition: i32,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Partition {
+pub(super) struct PartitionReport {
     pub topic: String,
     pub partition: i32,
     pub committed_offset: Option<i64>,
@@ -88,16 +88,16 @@ pub(super) struct Partition {
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
-struct AllDescribed(Vec<Described>);
+struct GroupReports(Vec<GroupReport>);
 
-impl Shown for AllDescribed {
+impl Printable for GroupReports {
     fn table(&self) -> String {
-        let sections = self.0.iter().map(Described::sections);
+        let sections = self.0.iter().map(GroupReport::sections);
         sections.collect::<Vec<_>>().join("\n")
     }
 }
 
-impl Described {
+impl GroupReport {
     /// The total lag, unless it is unknown for every partition.
     fn known_lag(&self) -> Option<i64> {
         let is_known =
@@ -132,7 +132,7 @@ impl Described {
     /// Renders the tables of the group, its members and its partitions. Empty tables are omitted.
     fn sections(&self) -> String {
         let group = table_of(&[self.columns()]).wide_only(&["ASSIGNMENT-EPOCH"]);
-        let members: Vec<_> = self.members.iter().map(Member::columns).collect();
+        let members: Vec<_> = self.members.iter().map(MemberReport::columns).collect();
         let members = table_of(&members);
         let has_deleted = self.deleted_unread() > 0;
         let mut headers = vec![
@@ -196,7 +196,7 @@ impl Described {
         }
         self.timestamp_error = error;
         if self.known_lag().is_some() && self.hidden.is_none() {
-            let counts = |at: &&Partition| {
+            let counts = |at: &&PartitionReport| {
                 at.lag.is_some() || offline.contains(&(at.topic.clone(), at.partition))
             };
             let counted = self.partitions.iter().filter(counts);
@@ -221,15 +221,15 @@ fn table_of(rows: &[Vec<Column>]) -> Table {
     table
 }
 
-impl Member {
-    fn new(member: &GroupMember) -> Member {
+impl MemberReport {
+    fn new(member: &GroupMember) -> MemberReport {
         let assigned = |partitions: &Vec<(String, i32)>| {
             let partitions = partitions.iter().cloned();
             partitions
-                .map(|(topic, partition)| Assigned { topic, partition })
+                .map(|(topic, partition)| AssignedPartition { topic, partition })
                 .collect()
         };
-        Member {
+        MemberReport {
             member: member.id.clone(),
             client_id: member.client_id.clone(),
             host: member.host.clone(),
@@ -243,7 +243,8 @@ impl Member {
     fn columns(&self) -> Vec<Column> {
         let target = self.target_assignment.as_ref();
         let target = target.filter(|target| **target != self.assigned);
-        let target = target.map(|target| some(partition_list(target)).unwrap_or("none".into()));
+        let target =
+            target.map(|target| non_empty(partition_list(target)).unwrap_or("none".into()));
         vec![
             ("MEMBER", Some(self.member.clone())),
             ("CLIENT", Some(self.client_id.clone())),
@@ -257,7 +258,7 @@ impl Member {
 }
 
 /// Formats partitions as `orders:0,1 payments:4`.
-fn partition_list(partitions: &[Assigned]) -> String {
+fn partition_list(partitions: &[AssignedPartition]) -> String {
     let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for assigned in partitions {
         let of_topic = by_topic.entry(&assigned.topic).or_default();
@@ -275,7 +276,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     if options.watch {
         return watch(context, &admin, &options.groups).await;
     }
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut all = Vec::new();
     for id in &options.groups {
         match describe_one(&admin, id).await {
@@ -287,14 +288,14 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
                 if let Some(reason) = &described.timestamp_error {
                     context.out.warn(&time_lag::warning(id, reason));
                 }
-                tally.done();
+                tally.record_success();
                 all.push(described);
             }
-            Err(failure) => tally.failed(context.out.fail(&failure)),
+            Err(failure) => tally.record_failure(context.out.fail(&failure)),
         }
     }
     if context.out.format == Format::Json || !all.is_empty() {
-        context.out.show(&AllDescribed(all))?;
+        context.out.show(&GroupReports(all))?;
     }
     Ok(tally.exit())
 }
@@ -312,7 +313,7 @@ async fn committed_offsets(
     admin: &Admin,
     id: &str,
 ) -> Result<BTreeMap<(String, i32), i64>, Failure> {
-    let all = admin.group_offsets(id).await?.into_iter();
+    let all = admin.list_group_offsets(id).await?.into_iter();
     Ok(all
         .map(|at| ((at.topic, at.partition), at.offset))
         .collect())
@@ -320,49 +321,54 @@ async fn committed_offsets(
 
 async fn watch(context: &Context, admin: &Admin, groups: &[String]) -> Result<Exit, Failure> {
     let mut gap = "";
-    let show = |all: &AllDescribed| {
-        let now = times::shown(Timestamp::now().as_second() * 1000);
+    let show = |all: &GroupReports| {
+        let now = times::format_local(Timestamp::now().as_second() * 1000);
         let gap = std::mem::replace(&mut gap, "\n");
         context.out.note(&format!("{gap}{now}"));
         context.out.show(all)
     };
-    changes(context.out, async || all(admin, groups).await, show).await
+    print_changes(
+        context.out,
+        async || describe_all(admin, groups).await,
+        show,
+    )
+    .await
 }
 
-async fn all(admin: &Admin, groups: &[String]) -> Result<AllDescribed, Failure> {
+async fn describe_all(admin: &Admin, groups: &[String]) -> Result<GroupReports, Failure> {
     let mut all = Vec::new();
     for id in groups {
         all.push(describe_one(admin, id).await?);
     }
-    Ok(AllDescribed(all))
+    Ok(GroupReports(all))
 }
 
-pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
+pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<GroupReport, Failure> {
     let group = admin.describe_group(id).await?;
     let mut committed = committed_offsets(admin, id).await?;
     if group.state == "Dead" && group.members.is_empty() && committed.is_empty() {
-        return Err(unknown(admin, id).await);
+        return Err(unknown_group(admin, id).await);
     }
-    let wanted: BTreeSet<(String, i32)> = group
+    let group_partitions: BTreeSet<(String, i32)> = group
         .members
         .iter()
         .flat_map(|member| member.assigned.iter().cloned())
         .chain(committed.keys().cloned())
         .collect();
     let topics = admin.list_topics().await?;
-    let starts = offsets(admin, &topics, &wanted, OffsetAt::Start).await?;
+    let starts = offsets(admin, &topics, &group_partitions, OffsetAt::Start).await?;
     // Kafka Streams deletes records right after it commits them. Only a commit read after the log start proves a loss.
     if committed.iter().any(|(key, at)| Some(at) < starts.get(key)) {
         committed = committed_offsets(admin, id).await?;
     }
-    let ends = offsets(admin, &topics, &wanted, OffsetAt::End).await?;
+    let ends = offsets(admin, &topics, &group_partitions, OffsetAt::End).await?;
     let mut offline = BTreeSet::new();
     for topic in &topics {
         let leaderless = topic.partitions.iter().filter(|p| p.leader.is_none());
         offline.extend(leaderless.map(|p| (topic.name.clone(), p.index)));
     }
-    let hidden = hidden_topics(admin, &group, &topics, &wanted).await?;
-    let mut described = described(group, &committed, &wanted, &starts, &ends);
+    let hidden = hidden_topics(admin, &group, &topics, &group_partitions).await?;
+    let mut described = build_report(group, &committed, &group_partitions, &starts, &ends);
     described.lag.take_if(|lag| *lag == 0 && hidden.is_some());
     described.hidden = hidden;
     described.add_time_lags(admin, &offline).await;
@@ -374,17 +380,24 @@ async fn hidden_topics(
     admin: &Admin,
     group: &GroupDescription,
     topics: &[TopicInfo],
-    wanted: &BTreeSet<(String, i32)>,
+    group_partitions: &BTreeSet<(String, i32)>,
 ) -> Result<Option<String>, Failure> {
     let is_listed = |name: &str| topics.iter().any(|topic| topic.name == name);
     // Without assignments, a group's topics are known only from its committed offsets. A principal with Describe on all
     // topics also sees __consumer_offsets, so its absence means that offsets may be hidden.
     let reads_topics = matches!(group.protocol_type.as_str(), "" | "consumer" | "share");
     let has_assignments = group.state == "Stable";
-    if wanted.is_empty() && reads_topics && !has_assignments && !is_listed("__consumer_offsets") {
+    if group_partitions.is_empty()
+        && reads_topics
+        && !has_assignments
+        && !is_listed("__consumer_offsets")
+    {
         return Ok(Some("the topics that it may read".into()));
     }
-    let names: BTreeSet<&str> = wanted.iter().map(|(topic, _)| topic.as_str()).collect();
+    let names: BTreeSet<&str> = group_partitions
+        .iter()
+        .map(|(topic, _)| topic.as_str())
+        .collect();
     let mut hidden = Vec::new();
     for name in names.into_iter().filter(|name| !is_listed(name)) {
         match admin.describe_topic(name).await {
@@ -395,15 +408,15 @@ async fn hidden_topics(
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(some(hidden.join(", ")))
+    Ok(non_empty(hidden.join(", ")))
 }
 
 /// The failure for a group that does not exist.
-pub(super) async fn unknown(admin: &Admin, id: &str) -> Failure {
+pub(super) async fn unknown_group(admin: &Admin, id: &str) -> Failure {
     let groups = admin.list_groups().await.unwrap_or_default();
     let failure = Failure::not_found(format!("group {id:?} does not exist"));
-    match lookup::nearest(id, groups.iter().map(|group| group.id.as_str())) {
-        Some(meant) => failure.hint(format!("did you mean {meant:?}?")),
+    match lookup::likely_intended(id, groups.iter().map(|group| group.id.as_str())) {
+        Some(suggestion) => failure.hint(format!("did you mean {suggestion:?}?")),
         None => failure.hint("list groups with `logctl group list`"),
     }
 }
@@ -413,20 +426,21 @@ pub(super) async fn unknown(admin: &Admin, id: &str) -> Failure {
 async fn offsets(
     admin: &Admin,
     topics: &[TopicInfo],
-    wanted: &BTreeSet<(String, i32)>,
+    group_partitions: &BTreeSet<(String, i32)>,
     at: OffsetAt,
 ) -> Result<BTreeMap<(String, i32), i64>, Failure> {
-    let there: BTreeSet<(&str, i32)> = topics
+    let online: BTreeSet<(&str, i32)> = topics
         .iter()
         .flat_map(|topic| {
             let led = topic.partitions.iter().filter(|p| p.leader.is_some());
             led.map(|p| (topic.name.as_str(), p.index))
         })
         .collect();
-    let wanted = wanted.iter();
-    let wanted = wanted.filter(|(topic, partition)| there.contains(&(topic.as_str(), *partition)));
-    let wanted: Vec<(String, i32)> = wanted.cloned().collect();
-    let found = match admin.offsets(&wanted, at).await {
+    let group_partitions = group_partitions.iter();
+    let group_partitions = group_partitions
+        .filter(|(topic, partition)| online.contains(&(topic.as_str(), *partition)));
+    let group_partitions: Vec<(String, i32)> = group_partitions.cloned().collect();
+    let found = match admin.list_offsets(&group_partitions, at).await {
         // The topic was deleted between the two requests.
         Err(ConsumeError::Metadata(MetadataError::UnknownTopic { .. })) => Vec::new(),
         result => result?,
@@ -438,25 +452,25 @@ async fn offsets(
 }
 
 /// Combines the responses into a report. Pure.
-fn described(
+fn build_report(
     group: GroupDescription,
     committed: &BTreeMap<(String, i32), i64>,
-    wanted: &BTreeSet<(String, i32)>,
+    group_partitions: &BTreeSet<(String, i32)>,
     starts: &BTreeMap<(String, i32), i64>,
     ends: &BTreeMap<(String, i32), i64>,
-) -> Described {
+) -> GroupReport {
     let owner = |key: &(String, i32)| {
         let mut members = group.members.iter();
         let owner = members.find(|member| member.assigned.contains(key));
         owner.map(|member| member.id.clone())
     };
-    let partitions = wanted.iter().map(|key| {
+    let partitions = group_partitions.iter().map(|key| {
         let (committed, end) = (committed.get(key).copied(), ends.get(key).copied());
         // The end offset was fetched after the commit, but possibly from a broker that lags behind.
         let lag = committed
             .zip(end)
             .map(|(committed, end)| (end - committed).max(0));
-        Partition {
+        PartitionReport {
             topic: key.0.clone(),
             partition: key.1,
             committed_offset: committed,
@@ -472,17 +486,17 @@ fn described(
                 .map(|(committed, start)| (start - committed).max(0)),
         }
     });
-    let partitions: Vec<Partition> = partitions.collect();
-    let members = group.members.iter().map(Member::new);
-    Described {
+    let partitions: Vec<PartitionReport> = partitions.collect();
+    let members = group.members.iter().map(MemberReport::new);
+    GroupReport {
         lag: Some(partitions.iter().filter_map(|at| at.lag).sum()),
         hidden: None,
         members: members.collect(),
         partitions,
         group: group.id,
         state: group.state,
-        protocol_type: some(group.protocol_type),
-        protocol: some(group.assignor),
+        protocol_type: non_empty(group.protocol_type),
+        protocol: non_empty(group.assignor),
         group_type: group.group_type.to_string(),
         group_epoch: group.group_epoch,
         assignment_epoch: group.assignment_epoch,
@@ -502,7 +516,7 @@ mod tests {
     }
 
     /// Two partitions assigned, one of them never committed; one committed of a topic since deleted.
-    fn readers() -> Described {
+    fn readers() -> GroupReport {
         let mut member = GroupMember::default();
         member.id = "logctl-1".into();
         member.client_id = "logctl".into();
@@ -516,9 +530,15 @@ mod tests {
         group.coordinator = "127.0.0.1:9092".into();
         group.members = vec![member];
         let committed = BTreeMap::from([(at("orders", 0), 40), (at("gone", 0), 7)]);
-        let wanted = BTreeSet::from([at("orders", 0), at("orders", 1), at("gone", 0)]);
+        let group_partitions = BTreeSet::from([at("orders", 0), at("orders", 1), at("gone", 0)]);
         let ends = BTreeMap::from([(at("orders", 0), 42), (at("orders", 1), 5)]);
-        described(group, &committed, &wanted, &BTreeMap::new(), &ends)
+        build_report(
+            group,
+            &committed,
+            &group_partitions,
+            &BTreeMap::new(),
+            &ends,
+        )
     }
 
     #[test]
@@ -535,7 +555,7 @@ gone            0          7    -    -            -
 orders          0         40   42    2            -
 orders          1          -    5    -            -
 ";
-        assert_eq!(AllDescribed(vec![readers()]).table(), expected);
+        assert_eq!(GroupReports(vec![readers()]).table(), expected);
     }
 
     #[test]
@@ -548,7 +568,7 @@ orders          1          -    5    -            -
 
     #[test]
     fn in_json_what_is_absent_is_null() {
-        let text = json(&AllDescribed(vec![readers()])).unwrap();
+        let text = json(&GroupReports(vec![readers()])).unwrap();
         let value: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(value[0]["lag"], 2);
         assert_eq!(

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use clap::Args;
 use logctl_common::args::PartitionName;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Format, Shown, Table, count, or_dash};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Format, Printable, Table, count, or_dash};
 use logd_client_core::{Admin, OffsetAt};
 use serde::Serialize;
 
-use super::describe::{self, Described, Partition};
+use super::describe::{self, GroupReport, PartitionReport};
 use super::time_lag::{self, TimeLag};
 
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub struct Options {
 }
 
 #[derive(Debug, Serialize)]
-struct Lag {
+struct GroupLag {
     group: String,
     state: String,
     members: usize,
@@ -45,7 +45,7 @@ struct Lag {
     /// The part of `lag` that the topics no longer have.
     deleted_unread: u64,
     /// The partition with the largest lag.
-    furthest: Option<Furthest>,
+    furthest: Option<PartitionLag>,
     /// The number of partitions without a leader. Their lag is unknown and is not counted.
     unknown_partitions: usize,
     /// The age of the oldest record that counts in `lag`.
@@ -56,7 +56,7 @@ struct Lag {
 }
 
 #[derive(Debug, Serialize)]
-struct Furthest {
+struct PartitionLag {
     topic: String,
     partition: i32,
     lag: u64,
@@ -64,9 +64,9 @@ struct Furthest {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct Lags(Vec<Lag>);
+struct GroupLags(Vec<GroupLag>);
 
-impl Shown for Lags {
+impl Printable for GroupLags {
     fn table(&self) -> String {
         let headers = [
             "GROUP",
@@ -85,7 +85,7 @@ impl Shown for Lags {
                 group.members.to_string(),
                 or_dash(group.lag),
                 group.uncommitted_lag.to_string(),
-                or_dash(group.furthest.as_ref().map(Furthest::said)),
+                or_dash(group.furthest.as_ref().map(PartitionLag::summary)),
                 group.lag_seconds.to_string(),
             ]);
         }
@@ -93,8 +93,8 @@ impl Shown for Lags {
     }
 }
 
-impl Furthest {
-    fn said(&self) -> String {
+impl PartitionLag {
+    fn summary(&self) -> String {
         let (topic, partition) = (self.topic.clone(), self.partition);
         format!("{}: {}", PartitionName { topic, partition }, self.lag)
     }
@@ -102,23 +102,25 @@ impl Furthest {
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
-    let (mut all, mut tally) = (Vec::new(), Tally::default());
+    let (mut all, mut tally) = (Vec::new(), ExitSummary::default());
     let (lists_all, mut groups) = (options.groups.is_empty(), options.groups);
     if lists_all {
         groups.extend(admin.list_groups().await?.into_iter().map(|group| group.id));
         if groups.is_empty() {
-            context.out.note(&context.access.or_hidden("no groups"));
+            context
+                .out
+                .note(&context.access.with_acl_reminder("no groups"));
         }
     }
     for id in &groups {
-        match look(&admin, id).await {
+        match fetch_lag(&admin, id).await {
             Ok(lag) => all.push(lag),
             // Deleted since it was listed.
             Err(failure) if lists_all && failure.exit() == Exit::NotFound => {}
-            Err(failure) => tally.failed(context.out.fail(&failure)),
+            Err(failure) => tally.record_failure(context.out.fail(&failure)),
         }
     }
-    let all = Lags(all);
+    let all = GroupLags(all);
     if context.out.format == Format::Json || !all.0.is_empty() {
         context.out.show(&all)?;
     }
@@ -128,11 +130,11 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         if let Some(reason) = &lag.timestamp_error {
             context.out.warn(&time_lag::warning(&lag.group, reason));
         }
-        match lag.judge(options.fail_above) {
-            None => tally.done(),
+        match lag.check(options.fail_above) {
+            None => tally.record_success(),
             Some(failure) => {
                 above |= failure.exit() == Exit::CheckFailed;
-                tally.failed(context.out.fail(&failure));
+                tally.record_failure(context.out.fail(&failure));
             }
         }
     }
@@ -142,31 +144,31 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
 }
 
-async fn look(admin: &Admin, id: &str) -> Result<Lag, Failure> {
+async fn fetch_lag(admin: &Admin, id: &str) -> Result<GroupLag, Failure> {
     let mut group = describe::describe_one(admin, id).await?;
-    let key = |at: &Partition| (at.topic.clone(), at.partition);
+    let key = |at: &PartitionReport| (at.topic.clone(), at.partition);
     let uncommitted = group.partitions.iter();
     let uncommitted = uncommitted.filter(|at| at.committed_offset.is_none());
     let uncommitted = uncommitted.filter(|at| at.end_offset.is_some());
     let uncommitted: Vec<(String, i32)> = uncommitted.map(key).collect();
-    let starts = admin.offsets(&uncommitted, OffsetAt::Start).await?;
+    let starts = admin.list_offsets(&uncommitted, OffsetAt::Start).await?;
     let starts = starts.into_iter();
     let starts = starts.filter_map(|at| Some(((at.topic, at.partition), at.offset?)));
-    let silent = group.partitions.iter().filter(|at| at.end_offset.is_none());
-    let silent: Vec<(String, i32)> = silent.map(key).collect();
-    let unknown = match silent.is_empty() {
+    let without_end_offset = group.partitions.iter().filter(|at| at.end_offset.is_none());
+    let without_end_offset: Vec<(String, i32)> = without_end_offset.map(key).collect();
+    let unknown = match without_end_offset.is_empty() {
         true => 0,
-        false => still_there(admin, &silent).await?,
+        false => count_existing(admin, &without_end_offset).await?,
     };
     let starts = starts.collect();
     add_uncommitted_time_lags(admin, &mut group, &starts).await;
-    Ok(Lag::new(group, &starts, unknown))
+    Ok(GroupLag::new(group, &starts, unknown))
 }
 
 /// A partition without a committed offset lags by the age of its first record.
 async fn add_uncommitted_time_lags(
     admin: &Admin,
-    group: &mut Described,
+    group: &mut GroupReport,
     starts: &BTreeMap<(String, i32), i64>,
 ) {
     let (mut lagging, mut positions) = (Vec::new(), Vec::new());
@@ -189,22 +191,22 @@ async fn add_uncommitted_time_lags(
 
 /// Counts how many of these partitions still exist. The leftover offsets of a deleted topic are not
 /// lag.
-async fn still_there(admin: &Admin, partitions: &[(String, i32)]) -> Result<usize, Failure> {
+async fn count_existing(admin: &Admin, partitions: &[(String, i32)]) -> Result<usize, Failure> {
     let topics = admin.list_topics().await?;
-    let is_there = |(name, index): &&(String, i32)| {
+    let exists = |(name, index): &&(String, i32)| {
         let mut topics = topics.iter();
         let topic = topics.find(|topic| topic.name == *name);
         topic.is_some_and(|topic| topic.partitions.iter().any(|at| at.index == *index))
     };
-    Ok(partitions.iter().filter(is_there).count())
+    Ok(partitions.iter().filter(exists).count())
 }
 
-impl Lag {
+impl GroupLag {
     /// `starts` has the log start offsets of the partitions without a committed offset.
-    fn new(group: Described, starts: &BTreeMap<(String, i32), i64>, unknown: usize) -> Lag {
+    fn new(group: GroupReport, starts: &BTreeMap<(String, i32), i64>, unknown: usize) -> GroupLag {
         let (mut committed_lag, mut uncommitted_lag) = (0, 0);
         let deleted_unread = group.deleted_unread();
-        let mut furthest: Option<Furthest> = None;
+        let mut furthest: Option<PartitionLag> = None;
         let online = group.partitions.iter().filter(|at| at.end_offset.is_some());
         let lag_seconds = match unknown {
             0 if group.hidden.is_none() => TimeLag::largest(online.map(|at| at.lag_seconds)),
@@ -221,14 +223,14 @@ impl Lag {
             }
             if lag > furthest.as_ref().map_or(0, |most| most.lag) {
                 let (topic, partition) = key;
-                furthest = Some(Furthest {
+                furthest = Some(PartitionLag {
                     topic,
                     partition,
                     lag,
                 });
             }
         }
-        Lag {
+        GroupLag {
             group: group.group,
             state: group.state,
             members: group.members.len(),
@@ -245,11 +247,11 @@ impl Lag {
     }
 
     /// Returns a failure if the lag exceeds the limit or is not fully known.
-    fn judge(&self, fail_above: Option<u64>) -> Option<Failure> {
+    fn check(&self, fail_above: Option<u64>) -> Option<Failure> {
         let id = &self.group;
-        if let Some((lag, most)) = self.lag.zip(fail_above).filter(|(lag, most)| lag > most) {
+        if let Some((lag, limit)) = self.lag.zip(fail_above).filter(|(lag, limit)| lag > limit) {
             let lag = count(lag, "record");
-            let message = format!("group {id:?} is {lag} behind, and the limit is {most}");
+            let message = format!("group {id:?} is {lag} behind, and the limit is {limit}");
             return Some(Failure::new(Exit::CheckFailed, message));
         }
         if let Some(topics) = &self.hidden {
@@ -275,8 +277,8 @@ impl Lag {
 mod tests {
     use super::*;
 
-    fn partition(index: i32, committed: Option<i64>, end: Option<i64>) -> Partition {
-        Partition {
+    fn partition(index: i32, committed: Option<i64>, end: Option<i64>) -> PartitionReport {
+        PartitionReport {
             topic: "t".into(),
             partition: index,
             committed_offset: committed,
@@ -288,8 +290,8 @@ mod tests {
         }
     }
 
-    fn lag(unknown: usize) -> Lag {
-        let group = Described {
+    fn lag(unknown: usize) -> GroupLag {
+        let group = GroupReport {
             group: "readers".into(),
             state: "Stable".into(),
             coordinator: "127.0.0.1:9092".into(),
@@ -300,27 +302,27 @@ mod tests {
                 partition(1, None, Some(100)),
                 partition(2, Some(5), None),
             ],
-            ..Described::default()
+            ..GroupReport::default()
         };
         let starts = BTreeMap::from([(("t".to_owned(), 1), 60)]);
-        Lag::new(group, &starts, unknown)
+        GroupLag::new(group, &starts, unknown)
     }
 
     #[test]
-    fn what_was_never_committed_counts_with_all_that_is_there() {
+    fn an_uncommitted_partition_counts_with_all_its_records() {
         let lag = lag(0);
         assert_eq!((lag.lag, lag.uncommitted_lag), (Some(70), 40));
         let table = "\
 GROUP    STATE   MEMBERS  LAG  UNCOMMITTED  MAX-LAG  LAG-SECONDS
 readers  Stable        0   70           40  t/1: 40           60
 ";
-        assert_eq!(Lags(vec![lag]).table(), table);
+        assert_eq!(GroupLags(vec![lag]).table(), table);
     }
 
     #[test]
-    fn too_much_is_told_apart_from_what_cannot_be_known() {
+    fn excessive_and_unknown_lag_have_different_exit_codes() {
         let exit = |unknown, most| {
-            let failure = lag(unknown).judge(most);
+            let failure = lag(unknown).check(most);
             failure.map(|failure| failure.exit())
         };
         assert_eq!(lag(1).lag_seconds, TimeLag::Unknown);

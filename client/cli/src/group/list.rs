@@ -3,10 +3,10 @@
 use clap::{Args, ValueEnum};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use serde::Serialize;
 
-use super::some;
+use super::non_empty;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -54,7 +54,7 @@ impl State {
 }
 
 #[derive(Debug, Serialize)]
-struct Listed {
+struct GroupRow {
     group: String,
     state: Option<String>,
     protocol_type: Option<String>,
@@ -64,9 +64,9 @@ struct Listed {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<Listed>);
+struct GroupList(Vec<GroupRow>);
 
-impl Shown for List {
+impl Printable for GroupList {
     fn table(&self) -> String {
         let mut table = Table::new(&["GROUP", "STATE", "TYPE", "COORDINATOR", "GROUP-TYPE"]);
         for group in &self.0 {
@@ -85,26 +85,28 @@ impl Shown for List {
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
     let groups = admin.list_groups().await?;
-    let wanted =
+    let matches_state =
         |state: &str| options.state.is_empty() || options.state.iter().any(|one| one.is(state));
     let groups = groups.into_iter();
-    let groups = groups.filter(|group| wanted(&group.state));
-    let listed = groups.map(|group| Listed {
+    let groups = groups.filter(|group| matches_state(&group.state));
+    let listed = groups.map(|group| GroupRow {
         group: group.id,
-        state: some(group.state),
-        protocol_type: some(group.protocol_type),
+        state: non_empty(group.state),
+        protocol_type: non_empty(group.protocol_type),
         coordinator: group.coordinator,
         group_type: group.group_type.to_string(),
     });
     let listed = listed.filter(|group| {
-        let wanted = options.group_type.as_ref();
-        wanted.is_none_or(|wanted| wanted.eq_ignore_ascii_case(&group.group_type))
+        let group_type = options.group_type.as_ref();
+        group_type.is_none_or(|group_type| group_type.eq_ignore_ascii_case(&group.group_type))
     });
-    let list = List(listed.collect());
+    let list = GroupList(listed.collect());
     context.out.show(&list)?;
     match (list.0.is_empty(), options.state.is_empty()) {
         (true, _) if options.group_type.is_some() => context.out.note("no matching groups"),
-        (true, true) => context.out.note(&context.access.or_hidden("no groups")),
+        (true, true) => context
+            .out
+            .note(&context.access.with_acl_reminder("no groups")),
         (true, false) => context.out.note("no groups in this state"),
         (false, _) => {}
     }

@@ -9,7 +9,7 @@ mod delete_offsets;
 mod describe;
 mod lag;
 mod list;
-mod narrow;
+mod partition_filter;
 mod seek;
 mod time_lag;
 
@@ -59,13 +59,13 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
     }
 }
 
-fn some(text: String) -> Option<String> {
+fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
 /// Returns a failure if the group has members. They would continue from their own positions and
 /// commit those.
-fn in_use(group: &GroupDescription) -> Option<Failure> {
+fn in_use_failure(group: &GroupDescription) -> Option<Failure> {
     if matches!(group.state.as_str(), "Empty" | "Dead") {
         return None;
     }
@@ -74,14 +74,14 @@ fn in_use(group: &GroupDescription) -> Option<Failure> {
         format!("{client} at {}", host.to_string().trim_start_matches('/'))
     });
     let named = members.collect::<Vec<_>>().join(", ");
-    let who = match group.members.len() {
+    let members_text = match group.members.len() {
         0 => "members are joining".to_owned(),
         all @ ..=MEMBERS_MAX => format!("{}: {named}", count(all as u64, "member")),
         all => format!("{all} members: {named} and {} more", all - MEMBERS_MAX),
     };
     let failure = Failure::new(
         Exit::Failed,
-        format!("group {:?} is in use, {who}", group.id),
+        format!("group {:?} is in use, {members_text}", group.id),
     );
     Some(
         failure.hint(
@@ -92,7 +92,7 @@ fn in_use(group: &GroupDescription) -> Option<Failure> {
 
 /// Explains a change that the broker rejected. A member may have joined since the group was
 /// described.
-async fn refused(admin: &Admin, id: &str, error: AdminError) -> Failure {
+async fn explain_rejection(admin: &Admin, id: &str, error: AdminError) -> Failure {
     match error.kafka_code() {
         Some(
             ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup | ErrorCode::RebalanceInProgress,
@@ -100,28 +100,36 @@ async fn refused(admin: &Admin, id: &str, error: AdminError) -> Failure {
         _ => return error.into(),
     }
     let now = admin.describe_group(id).await;
-    let in_use = now.ok().and_then(|now| in_use(&now));
-    in_use.unwrap_or_else(|| error.into())
+    let in_use_failure = now.ok().and_then(|now| in_use_failure(&now));
+    in_use_failure.unwrap_or_else(|| error.into())
 }
 
 /// Waits for a change. If it is interrupted or gets no response, the failure says that it may have
 /// been applied.
-async fn changing(
+async fn await_change(
     interrupted: impl Future<Output = Exit>,
     group: &str,
     change: impl Future<Output = Result<(), AdminError>>,
 ) -> Result<Result<(), AdminError>, Failure> {
-    let look = format!("logctl group describe {group}");
+    let describe_command = format!("logctl group describe {group}");
     let change = async {
         match change.await {
             Err(AdminError::Request(error)) if error.is_unreachable() => {
-                let hint = format!("the change may still have been applied; `{look}` shows it");
+                let hint = format!(
+                    "the change may still have been applied; `{describe_command}` shows it"
+                );
                 Err(Failure::from(error).hint(hint))
             }
             changed => Ok(changed),
         }
     };
-    interrupt::unless(interrupted, &format!("group {group:?}"), &look, change).await
+    interrupt::run_unless_interrupted(
+        interrupted,
+        &format!("group {group:?}"),
+        &describe_command,
+        change,
+    )
+    .await
 }
 
 #[cfg(test)]
@@ -145,9 +153,9 @@ mod tests {
         group
     }
 
-    fn said(group: &GroupDescription) -> String {
-        match in_use(group) {
-            Some(Failure::Told { message, .. }) => message,
+    fn in_use_message(group: &GroupDescription) -> String {
+        match in_use_failure(group) {
+            Some(Failure::Reported { message, .. }) => message,
             other => panic!("it is in use: {other:?}"),
         }
     }
@@ -155,12 +163,12 @@ mod tests {
     #[tokio::test]
     async fn a_change_that_is_interrupted_or_not_answered_may_have_happened() {
         let never = std::future::pending();
-        let interrupted = changing(async { Exit::Interrupted }, "g", never).await;
+        let interrupted = await_change(async { Exit::Interrupted }, "g", never).await;
         let lost = RequestError::NoBroker { tried: Vec::new() };
         let lost = async { Err(AdminError::Request(lost)) };
-        let lost = changing(std::future::pending(), "g", lost).await;
+        let lost = await_change(std::future::pending(), "g", lost).await;
         for (ended, expected) in [(interrupted, Exit::Interrupted), (lost, Exit::Unreachable)] {
-            let Err(Failure::Told { exit, hint, .. }) = ended else {
+            let Err(Failure::Reported { exit, hint, .. }) = ended else {
                 panic!("it is said: {ended:?}");
             };
             assert_eq!(exit, expected);
@@ -169,15 +177,17 @@ mod tests {
     }
 
     #[test]
-    fn who_is_in_a_group_is_said_without_control_characters_and_without_end() {
-        assert!(in_use(&group("Empty", 0)).is_none());
-        assert!(in_use(&group("Dead", 0)).is_none());
-        let one = said(&group("Stable", 1));
+    fn members_are_named_escaped_and_up_to_a_limit() {
+        assert!(in_use_failure(&group("Empty", 0)).is_none());
+        assert!(in_use_failure(&group("Dead", 0)).is_none());
+        let one = in_use_message(&group("Stable", 1));
         assert_eq!(
             one,
             "group \"readers\" is in use, 1 member: app\\u{1b}0 at 10.0.0.1"
         );
-        assert!(said(&group("Stable", 7)).ends_with("app\\u{1b}4 at 10.0.0.1 and 2 more"));
-        assert!(said(&group("PreparingRebalance", 0)).ends_with("members are joining"));
+        assert!(
+            in_use_message(&group("Stable", 7)).ends_with("app\\u{1b}4 at 10.0.0.1 and 2 more")
+        );
+        assert!(in_use_message(&group("PreparingRebalance", 0)).ends_with("members are joining"));
     }
 }

@@ -6,19 +6,19 @@ use logctl_common::output::count;
 use logd_proto::rpc::admin as api;
 
 use super::release::Release;
-use crate::operator::{Operator, retry_unavailable};
-use crate::watch::{Step, until_over};
+use crate::operator::{OperatorClient, retry_unavailable};
+use crate::watch::{PollStatus, poll_until_done};
 
 /// `previous` is the number of pods before the upgrade. If it is unknown, this may be an
 /// installation or a repair, so a failure is only a warning.
 pub async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     release: &Release,
     previous: Option<usize>,
 ) -> Result<(), Failure> {
     let what = format!("growing to {}", count(release.replicas as u64, "broker"));
-    let growing = until_over(context.out, &what, context.timeout(), async || {
+    let growing = poll_until_done(context.out, &what, context.timeout(), async || {
         step(operator, release, previous).await
     });
     match growing.await {
@@ -30,7 +30,7 @@ pub async fn run(
         Err(failure) if previous.is_some() => {
             return Err(failure.hint("the pods were added, and their logs say what they wait for. The same command resumes"));
         }
-        Err(Failure::Told { message, .. }) => context.out.warn(&format!(
+        Err(Failure::Reported { message, .. }) => context.out.warn(&format!(
             "{message}. If this upgrade has added brokers, run `logctl cluster rebalance run` once they have joined"
         )),
         Err(failure) => return Err(failure),
@@ -39,33 +39,33 @@ pub async fn run(
 }
 
 async fn step(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     release: &Release,
     previous: Option<usize>,
-) -> Result<Step<usize>, Failure> {
+) -> Result<PollStatus<usize>, Failure> {
     let brokers = operator.cluster().await.map_err(retry_unavailable)?.brokers;
     let absent = release.absent(previous.unwrap_or(0)..release.replicas, &brokers);
     let is_empty = |broker: &api::Broker| broker.duty == "active" && broker.replicas == 0;
     if previous.is_none() && brokers.len() >= release.replicas && !brokers.iter().any(is_empty) {
-        return Ok(Step::Over(0));
+        return Ok(PollStatus::Done(0));
     }
     if !absent.is_empty() {
-        return Ok(Step::Going(format!(
+        return Ok(PollStatus::Pending(format!(
             "waiting for a broker in {}",
             absent.join(", ")
         )));
     }
-    let started = operator.ask("rebalance", |mut client| async move {
+    let started = operator.call_admin("rebalance", |mut client| async move {
         client.run_rebalance(api::RebalanceRequest {}).await
     });
     let moves = started.await.map_err(retry_unavailable)?.moves;
     Ok(
         match moves.iter().find(|planned| !planned.refused.is_empty()) {
-            Some(planned) => Step::Going(format!(
+            Some(planned) => PollStatus::Pending(format!(
                 "{}/{} cannot move: {}",
                 planned.topic, planned.partition, planned.refused
             )),
-            None => Step::Over(moves.len()),
+            None => PollStatus::Done(moves.len()),
         },
     )
 }

@@ -6,12 +6,12 @@ use logd_proto::rpc::admin as api;
 
 /// The brokers and partitions, as the admin API reports them.
 #[derive(Clone, Debug)]
-pub struct Groups {
+pub struct RaftGroups {
     pub brokers: Vec<api::Broker>,
     pub partitions: Vec<api::Partition>,
 }
 
-impl Groups {
+impl RaftGroups {
     /// Why `leaving` must not stop while only the brokers in `staying` can be relied on.
     ///
     /// A group that has already lost its majority is an obstacle too: the loss may be only one broker's view.
@@ -108,7 +108,7 @@ pub mod tests {
     use super::*;
 
     /// Broker N runs in the pod N - 1. The first five vote on the metadata.
-    pub fn groups(brokers: i32, partitions: &[api::Partition]) -> Groups {
+    pub fn groups(brokers: i32, partitions: &[api::Partition]) -> RaftGroups {
         let broker = |node_id: i32| api::Broker {
             node_id,
             alive: true,
@@ -121,7 +121,7 @@ pub mod tests {
             .into(),
             ..Default::default()
         };
-        Groups {
+        RaftGroups {
             brokers: (1..=brokers).map(broker).collect(),
             partitions: partitions.to_vec(),
         }

@@ -21,7 +21,7 @@ use logctl_common::failure::{Exit, Failure};
 use logd_client_core::Tls;
 
 use crate::apply;
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 use release::{Release, RpcTls, RunningConfig};
 
 /// The timeout of each request. `--timeout` limits the whole hook.
@@ -59,7 +59,7 @@ enum Hook {
 #[derive(Debug, Subcommand)]
 enum Job {
     /// Refuse a change that would cut brokers off or could not finish, and decommission the brokers whose pods will go
-    Before(Before),
+    Before(BeforeOptions),
     /// Give the brokers that were added their share of the partitions
     After {
         /// The hosts of the last completed deployment, a line for each pod
@@ -74,7 +74,7 @@ enum Job {
 
 /// The chart sets the last two as variables, because it may run an earlier image, which would refuse an unknown option.
 #[derive(Debug, Args)]
-struct Before {
+struct BeforeOptions {
     /// The running release's ConfigMap, which has a file for each pod
     #[arg(long, value_name = "DIR", value_parser = RunningConfig::read)]
     running: RunningConfig,
@@ -86,7 +86,7 @@ struct Before {
     force_rollout: bool,
 }
 
-impl Before {
+impl BeforeOptions {
     /// The number of pods whose restart must be checked. A single broker has no majority to keep.
     fn restarting(&self, replicas: usize) -> Option<usize> {
         let is_unchanged = self.template.is_some() && self.template == self.running.template;
@@ -113,7 +113,7 @@ impl Job {
 
 impl Options {
     /// A hook without work needs no certificate, which may not exist before an installation.
-    pub fn asks_a_cluster(&self) -> bool {
+    pub fn contacts_cluster(&self) -> bool {
         match (&self.hook, self.replicas.zip(self.rpc_tls)) {
             (Hook::Job(job), Some((replicas, rpc_tls))) => job.has_work(replicas, rpc_tls),
             (Hook::PreStop(_), _) => true,
@@ -163,7 +163,7 @@ async fn run_job(
         return Ok(Exit::Done);
     }
     let operator = |tls| {
-        Operator::at(
+        OperatorClient::with_addresses(
             release.rpc_addresses(release.replicas),
             REQUEST_TIMEOUT,
             tls,

@@ -7,10 +7,10 @@ use logctl_common::failure::Failure;
 use logd_client_core::Tls;
 
 use super::REQUEST_TIMEOUT;
-use super::majority::Groups;
+use super::majority::RaftGroups;
 use super::release::Release;
-use crate::operator::{Operator, Refused, retry_unavailable};
-use crate::watch::{Step, until_over};
+use crate::operator::{OperatorClient, RpcError, retry_unavailable};
+use crate::watch::{PollStatus, poll_until_done};
 
 const HINT: &str = "no pod was restarted. Bring the brokers back, and repeat the command. If this change is their repair, \
      upgrade with hooks.forceRollout=true, or roll back with --no-hooks. See \"Rolling restarts\" in docs/helm.md";
@@ -23,19 +23,23 @@ pub async fn check(
     tls: Option<Tls>,
 ) -> Result<(), Failure> {
     let what = "waiting until the brokers can restart";
-    let waiting = until_over(context.out, what, context.timeout(), async || {
+    let waiting = poll_until_done(context.out, what, context.timeout(), async || {
         // A new connection each time, because the broker that answered may be cut off.
-        let mut operator = Operator::at(release.rpc_addresses(pods), REQUEST_TIMEOUT, tls.clone());
+        let mut operator = OperatorClient::with_addresses(
+            release.rpc_addresses(pods),
+            REQUEST_TIMEOUT,
+            tls.clone(),
+        );
         let groups = read_groups(&mut operator)
             .await
             .map_err(retry_unavailable)?;
-        Ok(obstacle(release, pods, &groups).map_or(Step::Over(()), Step::Going))
+        Ok(obstacle(release, pods, &groups).map_or(PollStatus::Done(()), PollStatus::Pending))
     });
     waiting.await.map_err(|failure| failure.hint(HINT))
 }
 
-async fn read_groups(operator: &mut Operator) -> Result<Groups, Refused> {
-    Ok(Groups {
+async fn read_groups(operator: &mut OperatorClient) -> Result<RaftGroups, RpcError> {
+    Ok(RaftGroups {
         brokers: operator.cluster().await?.brokers,
         partitions: operator.partitions(None).await?.partitions,
     })
@@ -43,10 +47,10 @@ async fn read_groups(operator: &mut Operator) -> Result<Groups, Refused> {
 
 /// Kubernetes replaces the pods from the last to the first, and waits for each. A change that broke
 /// only the last pod can therefore be rolled back.
-fn obstacle(release: &Release, pods: usize, groups: &Groups) -> Option<String> {
+fn obstacle(release: &Release, pods: usize, groups: &RaftGroups) -> Option<String> {
     let live = groups.brokers.iter().filter(|broker| broker.alive);
     let mut staying: BTreeSet<_> = live.map(|broker| broker.node_id).collect();
-    let mut groups_then = groups.clone();
+    let mut simulated = groups.clone();
     for ordinal in (0..pods).rev() {
         let mut brokers = groups.brokers.iter();
         let Some(broker) = brokers.find(|broker| release.ordinal_of(broker) == Some(ordinal))
@@ -54,12 +58,12 @@ fn obstacle(release: &Release, pods: usize, groups: &Groups) -> Option<String> {
             continue;
         };
         if broker.alive
-            && let Some(why) = groups_then.obstacle(broker.node_id, &staying)
+            && let Some(why) = simulated.obstacle(broker.node_id, &staying)
         {
             return Some(format!("without {}, {why}", release.pod(ordinal)));
         }
         staying.insert(broker.node_id);
-        groups_then = groups_then.with_caught_up(broker.node_id);
+        simulated = simulated.with_caught_up(broker.node_id);
     }
     None
 }

@@ -6,13 +6,13 @@ use logd_client_core::{Client, ErrorCode, NewTopic, Record, StartAt};
 
 use super::release::Release;
 use crate::cluster;
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 const TOPIC: &str = "logd-helm-test";
 
 pub async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     release: &Release,
 ) -> Result<Exit, Failure> {
     let health = cluster::wait_until_healthy(context, operator).await?;
@@ -24,7 +24,7 @@ pub async fn run(
         let message = format!("no broker of the cluster runs in {}", absent.join(", "));
         return Err(Failure::new(Exit::CheckFailed, message).hint("the pod's log says why"));
     }
-    let client = context.connect_to_store().await?;
+    let client = context.connect_for_produce().await?;
     let topic = NewTopic::new(TOPIC).partitions(i32::try_from(release.replicas).unwrap_or(1));
     match client.admin().create_topic(&topic).await {
         // An earlier test was interrupted, or could not delete it.

@@ -6,19 +6,19 @@ use logctl_common::output::count;
 use logd_proto::rpc::admin as api;
 
 use super::release::Release;
-use crate::operator::{Operator, retry_unavailable};
-use crate::watch::{Step, until_over};
-use crate::{copies, placement};
+use crate::operator::{OperatorClient, retry_unavailable};
+use crate::watch::{PollStatus, poll_until_done};
+use crate::{catch_up, placement};
 
 const UNCHANGED: &str = "no pod was removed. The same command resumes";
 
 pub async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     release: &Release,
 ) -> Result<(), Failure> {
     let what = format!("shrinking to {}", count(release.replicas as u64, "broker"));
-    let shrinking = until_over(context.out, &what, context.timeout(), async || {
+    let shrinking = poll_until_done(context.out, &what, context.timeout(), async || {
         step(operator, release).await
     });
     shrinking.await.map_err(|failure| match failure.exit() {
@@ -29,11 +29,13 @@ pub async fn run(
     })
 }
 
-async fn step(operator: &mut Operator, release: &Release) -> Result<Step<()>, Failure> {
+async fn step(operator: &mut OperatorClient, release: &Release) -> Result<PollStatus<()>, Failure> {
     let cluster = operator.cluster().await.map_err(retry_unavailable)?;
     // A broker that is cut off from the controller may not know all others.
     if cluster.controller.is_none() {
-        return Ok(Step::Going("the cluster has no controller".to_owned()));
+        return Ok(PollStatus::Pending(
+            "the cluster has no controller".to_owned(),
+        ));
     }
     let is_surplus = |broker: &api::Broker| {
         release
@@ -51,7 +53,7 @@ async fn step(operator: &mut Operator, release: &Release) -> Result<Step<()>, Fa
         ));
     }
     if surplus.is_empty() {
-        return Ok(Step::Over(()));
+        return Ok(PollStatus::Done(()));
     }
     let serving = surplus
         .iter()
@@ -59,7 +61,7 @@ async fn step(operator: &mut Operator, release: &Release) -> Result<Step<()>, Fa
     let serving: Vec<_> = serving.collect();
     if !serving.is_empty() {
         let partitions = operator.partitions(None).await.map_err(retry_unavailable)?;
-        check_room(&partitions.partitions, &staying)?;
+        check_enough_brokers(&partitions.partitions, &staying)?;
         decommission_all(operator, &serving).await?;
     }
     let left = surplus.iter().map(|broker| {
@@ -79,13 +81,16 @@ async fn step(operator: &mut Operator, release: &Release) -> Result<Step<()>, Fa
             .any(|broker| warning.node == Some(broker.node_id))
     });
     progress.extend(obstacles.map(|warning| warning.detail));
-    let progress = copies::with_progress(operator, progress.join("; "), |_| true);
-    Ok(Step::Going(progress.await))
+    let progress = catch_up::with_progress(operator, progress.join("; "), |_| true);
+    Ok(PollStatus::Pending(progress.await))
 }
 
 /// Checks that enough brokers remain for the largest replication factor. The controller checks one
 /// broker at a time, and would empty some before it refuses the last.
-fn check_room(partitions: &[api::Partition], staying: &[api::Broker]) -> Result<(), Failure> {
+fn check_enough_brokers(
+    partitions: &[api::Partition],
+    staying: &[api::Broker],
+) -> Result<(), Failure> {
     let active = staying
         .iter()
         .filter(|broker| broker.duty == "active")
@@ -110,16 +115,16 @@ fn check_room(partitions: &[api::Partition], staying: &[api::Broker]) -> Result<
 /// Decommissions all brokers together, so that no replica moves twice. If one is refused, those
 /// that were active before return to service.
 async fn decommission_all(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     brokers: &[&api::Broker],
 ) -> Result<(), Failure> {
     for (done, broker) in brokers.iter().enumerate() {
         let node_id = broker.node_id;
         let what = format!("decommission of broker {node_id}");
-        let order = operator.ask(&what, |mut client| async move {
+        let call = operator.call_admin(&what, |mut client| async move {
             client.decommission(api::NodeRequest { node_id }).await
         });
-        let Err(failure) = order.await.map_err(retry_unavailable) else {
+        let Err(failure) = call.await.map_err(retry_unavailable) else {
             continue;
         };
         if failure.exit() != Exit::Unreachable {
@@ -128,7 +133,7 @@ async fn decommission_all(
                 .filter(|earlier| earlier.duty == "active")
             {
                 let node_id = earlier.node_id;
-                let resumed = operator.ask("resume", |mut client| async move {
+                let resumed = operator.call_admin("resume", |mut client| async move {
                     client.resume(api::NodeRequest { node_id }).await
                 });
                 // The refusal is the error to report, and a broker that continues to decommission

@@ -8,8 +8,8 @@ use logctl_common::failure::{Exit, Failure};
 
 use super::release::{Release, RpcTls, RunningConfig};
 use crate::doctor::probe::speaks_tls;
-use crate::operator::knock;
-use crate::watch::{Step, until_over};
+use crate::operator::connect_and_verify;
+use crate::watch::{PollStatus, poll_until_done};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -23,27 +23,27 @@ const REMOVING_STEPS: &str = "nothing was changed. Check that the values name tl
 
 /// What a broker's inter-broker port accepts. Both are false if it does not respond.
 #[derive(Clone, Copy, Debug)]
-struct Accepts {
+struct AcceptedProtocols {
     plaintext: bool,
     tls: bool,
 }
 
-pub fn is_abrupt(running: &RunningConfig, wanted: RpcTls) -> bool {
-    running.pods > 0 && wanted != RpcTls::Optional && wanted != running.rpc_tls
+pub fn is_abrupt(running: &RunningConfig, target: RpcTls) -> bool {
+    running.pods > 0 && target != RpcTls::Optional && target != running.rpc_tls
 }
 
 pub async fn check(
     release: &Release,
     running: &RunningConfig,
-    wanted: RpcTls,
+    target: RpcTls,
 ) -> Result<(), Failure> {
     // A single broker has no peers to lose.
-    if !is_abrupt(running, wanted) || running.pods.max(release.replicas) == 1 {
+    if !is_abrupt(running, target) || running.pods.max(release.replicas) == 1 {
         return Ok(());
     }
     match (
-        cuts_off(&probe(release, running.pods).await, wanted),
-        wanted,
+        would_isolate(&probe(release, running.pods).await, target),
+        target,
     ) {
         (false, _) => Ok(()),
         (true, RpcTls::On) => Err(Failure::new(Exit::Failed, ADDING).hint(ADDING_STEPS)),
@@ -53,31 +53,31 @@ pub async fn check(
 
 /// An upgrade returns before its rolling restart has ended, so the first one with TLS still has brokers without it.
 pub async fn wait_for_tls(context: &Context, release: &Release) -> Result<(), Failure> {
-    let waiting = until_over(context.out, "TLS", context.timeout(), async || {
+    let waiting = poll_until_done(context.out, "TLS", context.timeout(), async || {
         let brokers = probe(release, release.replicas).await;
-        let open = brokers
+        let plaintext_only = brokers
             .iter()
             .rposition(|broker| broker.plaintext && !broker.tls);
-        Ok(match open {
-            Some(ordinal) => Step::Going(format!(
+        Ok(match plaintext_only {
+            Some(ordinal) => PollStatus::Pending(format!(
                 "{} has not restarted with TLS yet",
                 release.pod(ordinal)
             )),
-            None => Step::Over(()),
+            None => PollStatus::Done(()),
         })
     });
     let hint = "nothing was applied. Repeat the upgrade when the pods have restarted";
     waiting.await.map_err(|failure| failure.hint(hint))
 }
 
-async fn probe(release: &Release, pods: usize) -> Vec<Accepts> {
+async fn probe(release: &Release, pods: usize) -> Vec<AcceptedProtocols> {
     let addresses = release.rpc_addresses(pods).into_iter();
     let probes = addresses.map(|address| async move {
         let (plaintext, tls) = tokio::join!(
-            knock(address.clone(), None, PROBE_TIMEOUT, None),
+            connect_and_verify(address.clone(), None, PROBE_TIMEOUT, None),
             speaks_tls(&address, PROBE_TIMEOUT)
         );
-        Accepts {
+        AcceptedProtocols {
             plaintext: plaintext.is_ok(),
             tls,
         }
@@ -87,12 +87,12 @@ async fn probe(release: &Release, pods: usize) -> Vec<Accepts> {
 
 /// Whether the change would isolate restarted brokers. The majority decides, so that a change that
 /// was forced on some brokers can be reverted.
-fn cuts_off(brokers: &[Accepts], wanted: RpcTls) -> bool {
+fn would_isolate(brokers: &[AcceptedProtocols], target: RpcTls) -> bool {
     let responding = brokers
         .iter()
         .filter(|broker| broker.plaintext || broker.tls);
-    let (compatible, other): (Vec<&Accepts>, Vec<_>) =
-        responding.partition(|broker| match wanted {
+    let (compatible, other): (Vec<&AcceptedProtocols>, Vec<_>) =
+        responding.partition(|broker| match target {
             RpcTls::On => broker.tls,
             RpcTls::Off | RpcTls::Optional => broker.plaintext,
         });
@@ -105,18 +105,18 @@ mod tests {
 
     #[test]
     fn a_change_is_refused_unless_it_is_gradual_or_a_repair() {
-        let accepts = |plaintext, tls| Accepts { plaintext, tls };
-        let (open, secured) = (accepts(true, false), accepts(false, true));
+        let accepts = |plaintext, tls| AcceptedProtocols { plaintext, tls };
+        let (plaintext_only, secured) = (accepts(true, false), accepts(false, true));
         let (both, down) = (accepts(true, true), accepts(false, false));
         for (brokers, refuses_on, refuses_off) in [
-            ([open; 3], true, false),
+            ([plaintext_only; 3], true, false),
             ([secured; 3], false, true),
             ([both; 3], false, false),
             ([down; 3], false, false),
-            ([open, open, secured], true, false),
-            ([open, down, down], true, false),
+            ([plaintext_only, plaintext_only, secured], true, false),
+            ([plaintext_only, down, down], true, false),
         ] {
-            let refuses = [RpcTls::On, RpcTls::Off].map(|wanted| cuts_off(&brokers, wanted));
+            let refuses = [RpcTls::On, RpcTls::Off].map(|target| would_isolate(&brokers, target));
             assert_eq!(refuses, [refuses_on, refuses_off], "{brokers:?}");
         }
     }

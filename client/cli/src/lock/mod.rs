@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table};
+use logctl_common::output::{Printable, Table};
 use logctl_common::{args, confirm};
 use logd_client_core::coordination::{self, Contender, Session};
 use logd_client_tools::inspect::times;
@@ -48,11 +48,11 @@ pub enum Action {
         name: LockName,
     },
     /// Ask a lock's holder to stop, and take the lock away if it does not
-    Break(Break),
+    Break(BreakOptions),
 }
 
 #[derive(Debug, Args)]
-pub struct Break {
+pub struct BreakOptions {
     /// The lock's name, or the absolute path of its node
     #[arg(value_parser = LockName::parse)]
     name: LockName,
@@ -129,7 +129,7 @@ impl HeldLock {
     }
 }
 
-impl Shown for HeldLock {
+impl Printable for HeldLock {
     fn table(&self) -> String {
         let mut table = Table::new(&["STATE", ">TOKEN", "REQUESTED", "SESSION", "OWNER"]);
         let waiting = self.waiting.iter().map(|row| ("waiting", row));
@@ -137,7 +137,7 @@ impl Shown for HeldLock {
             table.row([
                 state.to_owned(),
                 row.token.to_string(),
-                times::shown(row.requested_at),
+                times::format_local(row.requested_at),
                 row.session_id.clone(),
                 row.owner.clone(),
             ]);
@@ -150,14 +150,14 @@ impl Shown for HeldLock {
 #[serde(transparent)]
 struct HeldLocks(Vec<HeldLock>);
 
-impl Shown for HeldLocks {
+impl Printable for HeldLocks {
     fn table(&self) -> String {
         let mut table = Table::new(&["LOCK", ">TOKEN", "REQUESTED", ">WAITING", "OWNER"]);
         for lock in &self.0 {
             table.row([
                 lock.name.clone(),
                 lock.holder.token.to_string(),
-                times::shown(lock.holder.requested_at),
+                times::format_local(lock.holder.requested_at),
                 lock.waiting.len().to_string(),
                 lock.holder.owner.clone(),
             ]);
@@ -194,7 +194,7 @@ pub async fn run(
                 .map(|()| Exit::Done)
         }
         Action::Break(options) => {
-            confirm::must_be_able_to_ask(options.yes, "breaking a lock")?;
+            confirm::require_terminal_or_yes(options.yes, "breaking a lock")?;
             session = server.connect(context).await?;
             break_lock(context, &session, &options).await
         }
@@ -240,11 +240,11 @@ async fn find(session: &Session, lock: &LockName) -> Result<(Contender, HeldLock
 async fn break_lock(
     context: &Context,
     session: &Session,
-    options: &Break,
+    options: &BreakOptions,
 ) -> Result<Exit, Failure> {
     let name = &options.name.name;
     let (holder, lock) = find(session, &options.name).await?;
-    if !options.yes && !confirm::agreed(&lock.table(), "Take the lock from its holder?")? {
+    if !options.yes && !confirm::prompt(&lock.table(), "Take the lock from its holder?")? {
         context.out.note("the lock was not broken");
         return Ok(Exit::Failed);
     }
@@ -256,14 +256,16 @@ async fn break_lock(
                 .warn(&format!("cannot ask the holder to stop: {error}"));
         }
         if let Ok(released) =
-            tokio::time::timeout(options.grace, deleted(session, &holder.path)).await
+            tokio::time::timeout(options.grace, wait_until_deleted(session, &holder.path)).await
         {
             return Ok(released.map(|()| false)?);
         }
         Ok(if_exists(session.delete(&holder.path, None).await)?.is_some())
     };
-    let (what, look) = (format!("lock {name:?}"), format!("logctl lock show {name}"));
-    let was_deleted = Interruptible::new().run(&what, &look, change).await?;
+    let (what, show_command) = (format!("lock {name:?}"), format!("logctl lock show {name}"));
+    let was_deleted = Interruptible::new()
+        .run(&what, &show_command, change)
+        .await?;
     match was_deleted {
         true => context.out.warn(
             "the holder did not release the lock in time and may still run; its node was deleted",
@@ -278,7 +280,7 @@ async fn break_lock(
     Ok(Exit::Done)
 }
 
-async fn deleted(session: &Session, path: &str) -> Result<(), coordination::Error> {
+async fn wait_until_deleted(session: &Session, path: &str) -> Result<(), coordination::Error> {
     while let Some((_, watch)) = if_exists(session.get_and_watch(path).await)? {
         watch.changed().await?;
     }

@@ -13,7 +13,9 @@ use logd_client_core::coordination::{ErrorKind, Lock, LockLoss, Session, Session
 use rustix::process::{Signal, getpid};
 
 use super::forward::{self, ForwardedSignals};
-use super::supervisor::{self, Channel, Deadlines, Instruction, Outcome, boot_time};
+use super::supervisor::{
+    self, CommandOutcome, Deadlines, Instruction, SupervisorChannel, boot_time,
+};
 use super::{LockName, descendants};
 use crate::zookeeper;
 
@@ -215,7 +217,7 @@ async fn hold(
     context: &Context,
     lock: &Lock,
     session: &Session,
-    supervisor: &mut Channel,
+    supervisor: &mut SupervisorChannel,
     signals: &mut ForwardedSignals,
     options: &Options,
 ) -> Result<Exit, Failure> {
@@ -260,12 +262,14 @@ async fn hold(
         }
     };
     match (outcome, loss) {
-        (Some(Outcome::Exited(code)), _) => Ok(Exit::Code(code)),
-        (Some(Outcome::SpawnFailed { not_found, reason }), _) => Err(Failure::new(
+        (Some(CommandOutcome::Exited(code)), _) => Ok(Exit::Code(code)),
+        (Some(CommandOutcome::SpawnFailed { not_found, reason }), _) => Err(Failure::new(
             Exit::Code(if not_found { 127 } else { 126 }),
             format!("cannot run {:?}: {reason}", program(options)),
         )),
-        (Some(Outcome::Stopped), loss) => Err(lost(name, loss.unwrap_or(LockLoss::Disconnected))),
+        (Some(CommandOutcome::Stopped), loss) => {
+            Err(lost(name, loss.unwrap_or(LockLoss::Disconnected)))
+        }
         (None, loss) => {
             kill_descendants(context, signals).await?;
             let ended = || {

@@ -73,7 +73,7 @@ pub enum Instruction {
 
 /// The supervisor's only message.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Outcome {
+pub enum CommandOutcome {
     /// The command ended on its own, with this exit code in the shell's convention.
     Exited(u8),
     /// The supervisor stopped the command, or did not start it because the deadline had passed.
@@ -85,12 +85,12 @@ pub enum Outcome {
 }
 
 /// One end of the socket between logctl and the supervisor. Each message is a line of JSON.
-pub struct Channel(Lines<BufReader<UnixStream>>);
+pub struct SupervisorChannel(Lines<BufReader<UnixStream>>);
 
-impl Channel {
-    fn new(socket: StdUnixStream) -> io::Result<Channel> {
+impl SupervisorChannel {
+    fn new(socket: StdUnixStream) -> io::Result<SupervisorChannel> {
         socket.set_nonblocking(true)?;
-        Ok(Channel(
+        Ok(SupervisorChannel(
             BufReader::new(UnixStream::from_std(socket)?).lines(),
         ))
     }
@@ -111,7 +111,7 @@ impl Channel {
 }
 
 /// Starts a supervisor, which waits for [`Instruction::Start`] and exits if the channel closes first.
-pub fn spawn(command: &[OsString]) -> io::Result<Channel> {
+pub fn spawn(command: &[OsString]) -> io::Result<SupervisorChannel> {
     let (ours, theirs) = StdUnixStream::pair()?;
     // The socket takes the place of the supervisor's stdin, so the command's stdin is sent through it.
     let stdin = io::stdin();
@@ -127,7 +127,7 @@ pub fn spawn(command: &[OsString]) -> io::Result<Channel> {
         .spawn()?;
     // As arguments, the command would make `pkill -f` match the supervisor too.
     (&ours).write_all((serde_json::to_string(command)? + "\n").as_bytes())?;
-    Channel::new(ours)
+    SupervisorChannel::new(ours)
 }
 
 fn receive_stdin(socket: &StdUnixStream) -> io::Result<OwnedFd> {
@@ -186,7 +186,7 @@ async fn run() -> io::Result<()> {
     descendants::adopt_orphans()?;
     let socket = StdUnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let stdin = receive_stdin(&socket)?;
-    let mut channel = Channel::new(socket)?;
+    let mut channel = SupervisorChannel::new(socket)?;
     let line: Vec<OsString> = channel.receive().await.unwrap_or_default();
     let Some((program, arguments)) = line.split_first() else {
         return Ok(());
@@ -203,7 +203,7 @@ async fn run() -> io::Result<()> {
         return Ok(());
     };
     if boot_time() >= deadlines.terminate {
-        channel.send(&Outcome::Stopped);
+        channel.send(&CommandOutcome::Stopped);
         return Ok(());
     }
     command.env("LOGD_LOCK", lock);
@@ -222,7 +222,7 @@ async fn run() -> io::Result<()> {
             )
             .await
         }
-        Err(error) => Outcome::SpawnFailed {
+        Err(error) => CommandOutcome::SpawnFailed {
             not_found: error.kind() == io::ErrorKind::NotFound,
             reason: error.to_string(),
         },
@@ -235,9 +235,9 @@ async fn run() -> io::Result<()> {
 async fn supervise(
     child: Pid,
     mut deadlines: Deadlines,
-    channel: &mut Channel,
+    channel: &mut SupervisorChannel,
     mut child_exits: tokio::signal::unix::Signal,
-) -> Outcome {
+) -> CommandOutcome {
     let mut exit_code = None;
     let mut stop_requested = false;
     let mut connected = true;
@@ -251,7 +251,7 @@ async fn supervise(
         });
         if !any_left {
             let own_exit = stopping.map_or(exit_code, |(_, own_exit)| own_exit);
-            return own_exit.map_or(Outcome::Stopped, Outcome::Exited);
+            return own_exit.map_or(CommandOutcome::Stopped, CommandOutcome::Exited);
         }
         let now = boot_time();
         if stopping.is_none()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, escaped};
+use logctl_common::output::{Printable, Table, escaped};
 use logctl_common::{args, confirm};
 use logd_proto::completeness::mirror::{ObstacleKind, link_obstacles};
 use logd_proto::rpc::mirror::{self as api, Action};
@@ -13,11 +13,11 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 use tokio::time::MissedTickBehavior;
 
-use super::model::{self, Lag};
+use super::model::{self, MirrorLag};
 use super::request::{SOURCE_TIMEOUT, Selection, fetch_status};
 use super::status;
-use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, Refused, retry_unavailable};
-use crate::watch::{Step, until_over};
+use crate::operator::{OPTIONAL_STATUS_TIMEOUT, OperatorClient, RpcError, retry_unavailable};
+use crate::watch::{PollStatus, poll_until_done};
 
 const PROMOTE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -71,14 +71,14 @@ impl DestructiveChangeArgs {
         default_scope: &str,
         question: &str,
     ) -> Result<api::ChangeRequest, Failure> {
-        confirm::must_be_able_to_ask(self.yes, &command(action))?;
+        confirm::require_terminal_or_yes(self.yes, &command(action))?;
         let request = self.selection.request(action);
         let scope = match request.topics.is_empty() {
             true => default_scope.to_owned(),
             false => request.topics.join(", "),
         };
         let subject = escaped(&format!("link {}: {scope}", request.link)) + "\n";
-        match self.yes || confirm::agreed(&subject, question)? {
+        match self.yes || confirm::prompt(&subject, question)? {
             true => Ok(request),
             false => Err(Failure::new(Exit::Failed, "nothing was changed")),
         }
@@ -182,12 +182,12 @@ impl Serialize for MirrorChangeReport<'_> {
     }
 }
 
-impl Shown for MirrorChangeReport<'_> {
+impl Printable for MirrorChangeReport<'_> {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", "WAS", "STATE", ">LAG", ">TIME-LAG"]);
         for topic in &self.topics {
             let (old, new) = (model::state(topic), self.new_state(topic).to_owned());
-            let [records, time] = Lag::of_topic(topic).cells();
+            let [records, time] = MirrorLag::of_topic(topic).cells();
             table.row([topic.name.clone(), old, new, records, time]);
         }
         status::render([table])
@@ -196,15 +196,15 @@ impl Shown for MirrorChangeReport<'_> {
 
 async fn send(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     request: &api::ChangeRequest,
     accept_data_loss: bool,
-) -> Result<api::ChangeResponse, Refused> {
+) -> Result<api::ChangeResponse, RpcError> {
     let (what, timeout) = (
         command(request.action()),
         context.timeout_or(SOURCE_TIMEOUT),
     );
-    let response = operator.ask_mirror(&what, Some(timeout), |mut client| async move {
+    let response = operator.call_mirror(&what, Some(timeout), |mut client| async move {
         let request = api::ChangeRequest {
             accept_data_loss,
             ..request.clone()
@@ -216,7 +216,7 @@ async fn send(
 
 pub async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     request: &api::ChangeRequest,
     accept_data_loss: bool,
 ) -> Result<Exit, Failure> {
@@ -228,7 +228,7 @@ pub async fn run(
 
 pub async fn resync(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: ResyncOptions,
 ) -> Result<Exit, Failure> {
     let question = "Delete the mirrored records, and copy what the source has now?";
@@ -240,7 +240,7 @@ pub async fn resync(
 
 pub async fn promote(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: PromoteOptions,
 ) -> Result<Exit, Failure> {
     if options.prepare {
@@ -261,15 +261,15 @@ pub async fn promote(
     let mut ticks = tokio::time::interval(PROMOTE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let limit = options.wait.min(WAIT_MAX);
-    let promoted = until_over(context.out, "mirror promote", limit, async || {
+    let promoted = poll_until_done(context.out, "mirror promote", limit, async || {
         ticks.tick().await;
         let response = send(context, operator, request, options.accept_data_loss)
             .await
             .map_err(retry_unavailable)?;
         Ok(match &response.waiting[..] {
-            [] => Step::Over(response.topics),
-            [only] => Step::Going(format!("waiting: {}", escaped(only))),
-            [first, more @ ..] => Step::Going(format!(
+            [] => PollStatus::Done(response.topics),
+            [only] => PollStatus::Pending(format!("waiting: {}", escaped(only))),
+            [first, more @ ..] => PollStatus::Pending(format!(
                 "waiting: {} (and {} more)",
                 escaped(first),
                 more.len()
@@ -289,7 +289,7 @@ pub async fn promote(
 /// The promotion has already succeeded, so failing to fetch the status is only a warning.
 async fn warn_of_refused_writes(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     request: &api::ChangeRequest,
 ) {
     let links = Box::pin(fetch_status(operator, Some(request.link.as_str())));

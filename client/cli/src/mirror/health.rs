@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::model;
 use super::request::fetch_status;
-use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, STATUS_UNKNOWN};
+use crate::operator::{OPTIONAL_STATUS_TIMEOUT, OperatorClient, STATUS_UNKNOWN};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MirrorHealth {
@@ -16,7 +16,7 @@ pub struct MirrorHealth {
 
 impl MirrorHealth {
     /// `None` if there is no link, or if the broker denies the request.
-    pub async fn fetch(operator: &mut Operator) -> Option<Self> {
+    pub async fn fetch(operator: &mut OperatorClient) -> Option<Self> {
         let links = tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, fetch_status(operator, None));
         let Ok(links) = links.await else {
             return Some(Self {

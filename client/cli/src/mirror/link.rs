@@ -7,20 +7,20 @@ use indicatif::HumanBytes;
 use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, escaped, json_fields};
+use logctl_common::output::{Printable, Table, escaped, json_fields};
 use logd_client_tools::inspect::times;
 use logd_proto::rpc::mirror as api;
 use serde::{Serialize, Serializer};
 
 use super::request::{SOURCE_TIMEOUT, Selection};
 use super::{model, status};
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 /// A check reads from every partition of the source.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, Args)]
-pub struct Spec {
+pub struct LinkOptions {
     /// The link's name; each broker connects with the Kafka client file LINK.properties in its mirror.config_dir
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     link: String,
@@ -47,8 +47,8 @@ pub struct Spec {
     accept_other_schemas: bool,
 }
 
-impl From<Spec> for api::LinkSpec {
-    fn from(spec: Spec) -> Self {
+impl From<LinkOptions> for api::LinkSpec {
+    fn from(spec: LinkOptions) -> Self {
         Self {
             name: spec.link,
             topics: spec.topics,
@@ -93,9 +93,9 @@ fn rate(text: &str) -> Result<u64, &'static str> {
     bytes.ok_or("expected bytes per second, such as 50MiB, or 0 for unlimited")
 }
 
-struct Check(api::CheckResponse);
+struct CheckReport(api::CheckResponse);
 
-impl Serialize for Check {
+impl Serialize for CheckReport {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut json = json_fields!(self.0;
             source_cluster_id, topics, partitions, groups, source_bytes, needed_bytes, free_bytes
@@ -105,8 +105,8 @@ impl Serialize for Check {
     }
 }
 
-impl Shown for Check {
-    fn alarm(&self) -> Option<&'static str> {
+impl Printable for CheckReport {
+    fn highlighted_word(&self) -> Option<&'static str> {
         Some("blocker")
     }
 
@@ -133,14 +133,14 @@ impl Shown for Check {
 
 pub async fn check(
     context: &Context,
-    operator: &mut Operator,
-    spec: Spec,
+    operator: &mut OperatorClient,
+    spec: LinkOptions,
 ) -> Result<Exit, Failure> {
     let timeout = Some(context.timeout_or(CHECK_TIMEOUT));
-    let response = operator.ask_mirror("mirror check", timeout, |mut client| async move {
+    let response = operator.call_mirror("mirror check", timeout, |mut client| async move {
         client.check(api::LinkSpec::from(spec)).await
     });
-    let check = Check(response.await?);
+    let check = CheckReport(response.await?);
     context.out.show(&check)?;
     match check.0.findings.iter().any(|finding| finding.is_blocker) {
         true => Err(Failure::new(Exit::Failed, "the check found blockers")
@@ -151,11 +151,11 @@ pub async fn check(
 
 pub async fn create(
     context: &Context,
-    operator: &mut Operator,
-    spec: Spec,
+    operator: &mut OperatorClient,
+    spec: LinkOptions,
 ) -> Result<Exit, Failure> {
     let (link, timeout) = (spec.link.clone(), Some(context.timeout_or(SOURCE_TIMEOUT)));
-    let response = operator.ask_mirror("mirror create", timeout, |mut client| async move {
+    let response = operator.call_mirror("mirror create", timeout, |mut client| async move {
         client.create(api::LinkSpec::from(spec)).await
     });
     let source = response.await?.cluster_id;
@@ -170,7 +170,7 @@ pub async fn create(
 
 pub async fn alter(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: AlterOptions,
 ) -> Result<Exit, Failure> {
     let link = options.link;
@@ -185,7 +185,7 @@ pub async fn alter(
     // New patterns can make the broker ask the source.
     let selects = request.topics.is_some() || request.exclude_topics.is_some();
     let timeout = selects.then(|| context.timeout_or(SOURCE_TIMEOUT));
-    let response = operator.ask_mirror("mirror alter", timeout, |mut client| async move {
+    let response = operator.call_mirror("mirror alter", timeout, |mut client| async move {
         client.alter(request).await
     });
     response.await?;
@@ -209,7 +209,7 @@ impl Serialize for AcknowledgedLosses {
     }
 }
 
-impl Shown for AcknowledgedLosses {
+impl Printable for AcknowledgedLosses {
     fn table(&self) -> String {
         let mut table = Table::new(&["SUBJECT", "DETAIL"]);
         for loss in &self.0 {
@@ -221,7 +221,7 @@ impl Shown for AcknowledgedLosses {
 
 pub async fn acknowledge(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     selection: Selection,
 ) -> Result<Exit, Failure> {
     let request = api::AcknowledgeLossesRequest {
@@ -229,7 +229,7 @@ pub async fn acknowledge(
         local: false,
     };
     let timeout = Some(context.timeout_or(SOURCE_TIMEOUT));
-    let response = operator.ask_mirror("mirror acknowledge", timeout, |mut client| async move {
+    let response = operator.call_mirror("mirror acknowledge", timeout, |mut client| async move {
         client.acknowledge_losses(request).await
     });
     let losses = response.await?.losses;

@@ -15,14 +15,14 @@ use logctl_common::failure::{Exit, Failure};
 use logd_proto::rpc::mirror::Action as Change;
 use request::Selection;
 
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Examine the source and list what would not carry over; exits with 1 if there is a blocker
-    Check(link::Spec),
+    Check(link::LinkOptions),
     /// Create a link, which copies topics and group offsets into read-only mirror topics
-    Create(link::Spec),
+    Create(link::LinkOptions),
     /// Change a link's patterns or throttle; existing mirror topics stay
     Alter(link::AlterOptions),
     /// Show the state, lag and errors of links
@@ -45,8 +45,8 @@ pub enum Action {
     Delete(change::DeleteOptions),
 }
 
-pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let operator = &mut Operator::new(context, rpc);
+pub async fn run(context: &Context, rpc: RpcOptions, action: Action) -> Result<Exit, Failure> {
+    let operator = &mut OperatorClient::new(context, rpc);
     let request = match action {
         Action::Check(spec) => return link::check(context, operator, spec).await,
         Action::Create(spec) => return link::create(context, operator, spec).await,

@@ -22,13 +22,13 @@ pub fn is_promoted(topic: &api::TopicStatus) -> bool {
 
 /// How far a mirror is behind its source. Promoted topics have no lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lag {
+pub struct MirrorLag {
     /// `None` if any partition's is unknown, because a partial sum could pass for "caught up".
     pub records: Option<i64>,
     ms: i64,
 }
 
-impl Lag {
+impl MirrorLag {
     const ZERO: Self = Self {
         records: Some(0),
         ms: 0,
@@ -116,12 +116,12 @@ pub fn topic_json(topic: &api::TopicStatus) -> Value {
         let mut json = json_fields!(p;
             partition, start_offset, end_offset, source_end_offset, lag_ms, quiet_ms, has_open_transaction, error, missed_records
         );
-        json["lag_records"] = Lag::of_partition(topic, p).records.into();
+        json["lag_records"] = MirrorLag::of_partition(topic, p).records.into();
         json
     });
     let mut json = json_fields!(topic; name, error, stranded_records);
     json["state"] = state(topic).into();
-    json["lag_records"] = Lag::of_topic(topic).records.into();
+    json["lag_records"] = MirrorLag::of_topic(topic).records.into();
     json["partitions"] = partitions.collect();
     json
 }
@@ -144,7 +144,7 @@ pub fn link_json(link: &api::LinkStatus) -> Value {
         "source_cluster_id": link.source_cluster_id,
         "adds_topics": link.adds_topics,
         "offsets_age_ms": link.offsets_age_ms,
-        "lag_records": Lag::of_link(link).records,
+        "lag_records": MirrorLag::of_link(link).records,
         "topics": link.topics.iter().map(topic_json).collect::<Value>(),
         "groups": groups.collect::<Value>(),
         "findings": findings_json(&link.findings),
@@ -179,8 +179,8 @@ mod tests {
             topics: vec![topic([Some(15), Some(8)]), topic([Some(10), None])],
             ..Default::default()
         };
-        assert_eq!(Lag::of_link(&link).records, None);
+        assert_eq!(MirrorLag::of_link(&link).records, None);
         link.topics[1].set_state(TopicState::Promoted);
-        assert_eq!(Lag::of_link(&link).records, Some(5));
+        assert_eq!(MirrorLag::of_link(&link).records, Some(5));
     }
 }

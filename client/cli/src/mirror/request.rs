@@ -6,7 +6,7 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use logctl_common::failure::Failure;
 use logd_proto::rpc::mirror as api;
 
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 /// For a request that makes a broker wait for the source.
 pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -40,14 +40,14 @@ impl From<Selection> for api::TopicSelection {
 
 /// Fetches the status of one link, or of all links if `link` is `None`.
 pub async fn fetch_status(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     link: Option<&str>,
 ) -> Result<Vec<api::LinkStatus>, Failure> {
     let request = api::StatusRequest {
         link: link.unwrap_or_default().to_owned(),
         local: false,
     };
-    let response = operator.ask_mirror("mirror status", None, |mut client| async move {
+    let response = operator.call_mirror("mirror status", None, |mut client| async move {
         client.status(request).await
     });
     Ok(response.await?.links)

@@ -6,7 +6,7 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use indicatif::HumanBytes;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_client_tools::inspect::times;
 use logd_proto::completeness::mirror::{
     Obstacle, ObstacleKind, link_obstacles, topic_obstacles, worst_obstacles,
@@ -15,9 +15,9 @@ use logd_proto::rpc::mirror as api;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-use super::model::{self, Lag};
+use super::model::{self, MirrorLag};
 use super::request::fetch_status;
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -29,20 +29,20 @@ pub struct Options {
     partitions: bool,
 }
 
-struct Status {
+struct MirrorStatus {
     links: Vec<api::LinkStatus>,
     shows_partitions: bool,
 }
 
-impl Serialize for Status {
+impl Serialize for MirrorStatus {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let links: Value = self.links.iter().map(model::link_json).collect();
         serde_json::json!({ "links": links }).serialize(serializer)
     }
 }
 
-impl Shown for Status {
-    fn alarm(&self) -> Option<&'static str> {
+impl Printable for MirrorStatus {
+    fn highlighted_word(&self) -> Option<&'static str> {
         Some("failed")
     }
 
@@ -82,7 +82,7 @@ fn summary(link: &api::LinkStatus) -> Table {
         row("throttle", format!("{}/s per broker", HumanBytes(rate)));
     }
     if let Some(from) = spec.from_timestamp {
-        row("from", times::shown_in_seconds(from));
+        row("from", times::format_local_seconds(from));
     }
     let age = link.offsets_age_ms.map(|ms| model::seconds(ms) + " ago");
     row("offsets copied", or_dash(age));
@@ -114,7 +114,7 @@ fn topics(link: &api::LinkStatus, worst: &BTreeMap<String, Obstacle>) -> Table {
     for topic in &link.topics {
         let [records, time] = match model::is_promoted(topic) {
             true => Default::default(),
-            false => Lag::of_topic(topic).cells(),
+            false => MirrorLag::of_topic(topic).cells(),
         };
         let (name, state) = (topic.name.clone(), model::state(topic));
         let partitions = topic.partitions.len().to_string();
@@ -141,7 +141,7 @@ fn partitions(link: &api::LinkStatus) -> Table {
             let [end, source_end] = [p.end_offset, p.source_end_offset].map(or_dash);
             let [records, time] = match model::is_promoted(topic) {
                 true => Default::default(),
-                false => Lag::of_partition(topic, p).cells(),
+                false => MirrorLag::of_partition(topic, p).cells(),
             };
             let worst = shown
                 .iter()
@@ -194,7 +194,7 @@ pub fn findings(findings: &[api::Finding]) -> Table {
 
 pub async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: Options,
 ) -> Result<Exit, Failure> {
     let links = fetch_status(operator, options.link.as_deref()).await?;
@@ -203,7 +203,7 @@ pub async fn run(
             .out
             .note("there are no links; `logctl mirror create` adds one");
     }
-    context.out.show(&Status {
+    context.out.show(&MirrorStatus {
         links,
         shows_partitions: options.partitions,
     })?;

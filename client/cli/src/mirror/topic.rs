@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::model;
 use super::request::fetch_status;
-use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, Rpc};
+use crate::operator::{OPTIONAL_STATUS_TIMEOUT, OperatorClient, RpcOptions};
 
 /// A mirror topic's leader epochs begin at least here, to be above its source's.
 const FIRST_EPOCH: i32 = 1 << 20;
@@ -23,7 +23,7 @@ impl TopicMirror {
         info.partitions
             .iter()
             .find(|p| p.leader_epoch >= FIRST_EPOCH)?;
-        let mut operator = Operator::new(context, Rpc::default());
+        let mut operator = OperatorClient::new(context, RpcOptions::default());
         let links =
             tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, fetch_status(&mut operator, None));
         links.await.ok()?.ok()?.iter().find_map(|link| {

@@ -7,16 +7,16 @@ use clap::Args;
 use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, escaped, or_dash};
+use logctl_common::output::{Printable, Table, escaped, or_dash};
 use logd_proto::completeness::mirror::{Obstacle, ObstacleKind, link_obstacles};
 use logd_proto::rpc::mirror as api;
 use serde::{Serialize, Serializer};
 use tonic::Code;
 
-use super::model::{self, Lag};
+use super::model::{self, MirrorLag};
 use super::request::{SOURCE_TIMEOUT, Selection, fetch_status};
 use super::status;
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 use crate::retry::{STALL_TIMEOUT, StepRetry};
 
 /// One call reads a whole partition on both sides.
@@ -25,7 +25,7 @@ const KEYS_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// A broker reports every failure of the source cluster as `FailedPrecondition`.
 const TRANSIENT: &[Code] = &[Code::Unavailable, Code::FailedPrecondition];
 
-const REFRESH_PAUSE: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -56,7 +56,7 @@ struct VerifiedTopic {
 impl VerifiedTopic {
     fn new(topic: &api::TopicStatus) -> Self {
         let starts = topic.partitions.iter().map(|p| p.start_offset);
-        let lag = Lag::of_topic(topic).records;
+        let lag = MirrorLag::of_topic(topic).records;
         let has_failed = topic.state() == api::TopicState::Failed;
         Self {
             name: topic.name.clone(),
@@ -82,7 +82,7 @@ fn serialize_obstacles<S: Serializer>(
     model::obstacles_json(obstacles).serialize(serializer)
 }
 
-impl Shown for Verification {
+impl Printable for Verification {
     fn table(&self) -> String {
         let mut table = Table::new(&[
             "TOPIC",
@@ -128,7 +128,7 @@ impl Shown for Verification {
 
 async fn verify_topic(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     retry: StepRetry,
     link: &str,
     topic: &api::TopicStatus,
@@ -141,7 +141,7 @@ async fn verify_topic(
         let end_offset = p
             .end_offset
             .ok_or_else(|| failed("its leader did not respond"))?;
-        if context.out.is_watched() {
+        if context.out.shows_progress() {
             context.out.note(&what);
         }
         let request = |from_offset| api::VerifyRequest {
@@ -155,7 +155,7 @@ async fn verify_topic(
         while from_offset < end_offset {
             let response = retry.run(async || {
                 operator
-                    .ask_mirror(&what, timeout, |mut client| async move {
+                    .call_mirror(&what, timeout, |mut client| async move {
                         client.verify(request(from_offset)).await
                     })
                     .await
@@ -175,7 +175,7 @@ async fn verify_topic(
             let timeout = Some(context.timeout_or(KEYS_TIMEOUT));
             let response = retry.run(async || {
                 operator
-                    .ask_mirror(&what, timeout, |mut client| async move {
+                    .call_mirror(&what, timeout, |mut client| async move {
                         client.compare_keys(request(0)).await
                     })
                     .await
@@ -196,11 +196,11 @@ async fn verify_topic(
 /// together with that error.
 async fn refreshed_status(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     selection: &api::TopicSelection,
 ) -> Result<(api::LinkStatus, Result<(), Failure>), Failure> {
     let timeout = Some(context.timeout_or(SOURCE_TIMEOUT));
-    let response = operator.ask_mirror("mirror verify", timeout, |mut client| async move {
+    let response = operator.call_mirror("mirror verify", timeout, |mut client| async move {
         client.refresh(selection.clone()).await
     });
     let outcome = match response.await {
@@ -220,7 +220,7 @@ async fn refreshed_status(
 }
 
 /// Whether the topic was removed from the link. False if the whole link is gone.
-async fn was_deleted(operator: &mut Operator, link: &str, topic: &api::TopicStatus) -> bool {
+async fn was_deleted(operator: &mut OperatorClient, link: &str, topic: &api::TopicStatus) -> bool {
     let links = fetch_status(operator, Some(link)).await.unwrap_or_default();
     links
         .iter()
@@ -244,9 +244,9 @@ fn is_new_topic(finding: &api::Finding) -> bool {
 /// The temporary findings that every refresh so far has reported: partitions with an idle open
 /// transaction, and topics that are not mirrored yet.
 #[derive(Default)]
-struct Awaited(Option<HashSet<(String, Option<i32>)>>);
+struct AwaitedFindings(Option<HashSet<(String, Option<i32>)>>);
 
-impl Awaited {
+impl AwaitedFindings {
     /// Drops such findings if they began after the first refresh, because a busy source may never be without one.
     /// Returns whether the remaining ones are all that fails the verification.
     fn update(&mut self, status: &mut api::LinkStatus, accepts_data_loss: bool) -> bool {
@@ -268,12 +268,12 @@ impl Awaited {
 
 pub async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: Options,
 ) -> Result<Exit, Failure> {
     let selection = api::TopicSelection::from(options.selection);
     let (link, names) = (&selection.link, &selection.topics);
-    let (begun, mut awaited) = (Instant::now(), Awaited::default());
+    let (started, mut awaited) = (Instant::now(), AwaitedFindings::default());
     let (status, mut outcome) = loop {
         let (mut status, outcome) = refreshed_status(context, operator, &selection).await?;
         let may_pass = awaited.update(&mut status, options.accept_data_loss);
@@ -285,11 +285,11 @@ pub async fn run(
                 options.wait,
             ),
         };
-        if !may_pass || begun.elapsed() >= wait {
+        if !may_pass || started.elapsed() >= wait {
             break (status, outcome);
         }
         context.out.note(&format!("waiting for {what}"));
-        tokio::time::sleep(REFRESH_PAUSE).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     };
     let topics = &status.topics;
     if let Some(name) = names
@@ -384,7 +384,7 @@ mod tests {
                 ..Default::default()
             }
         };
-        let mut idle = Awaited::default();
+        let mut idle = AwaitedFindings::default();
         assert!(idle.update(&mut open_in(&[0, 1]), false));
         assert!(idle.update(&mut open_in(&[1, 2]), false));
         let mut last = open_in(&[0, 2]);
@@ -392,7 +392,7 @@ mod tests {
 
         let mut failing = open_in(&[0]);
         failing.errors.push("denied".into());
-        assert!(!Awaited::default().update(&mut failing, false));
+        assert!(!AwaitedFindings::default().update(&mut failing, false));
     }
 
     #[test]
@@ -409,7 +409,7 @@ mod tests {
                 ..Default::default()
             }
         };
-        let mut awaited = Awaited::default();
+        let mut awaited = AwaitedFindings::default();
         assert!(awaited.update(&mut lacking(&["a"]), false));
         assert!(awaited.update(&mut lacking(&["a", "b"]), false));
         let mut open = lacking(&[]);

@@ -4,7 +4,7 @@
 //! repeated safely. These commands do not start or stop processes; [`crate::dev`] does that for a
 //! local cluster.
 
-mod duty;
+mod lifecycle;
 mod show;
 mod trust;
 
@@ -12,7 +12,7 @@ use clap::Subcommand;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -23,24 +23,26 @@ pub enum Action {
     #[command(visible_alias = "desc")]
     Describe(show::Options),
     /// Prepare a broker for maintenance: transfer its leaderships and assign it no new partitions
-    Drain(duty::Options),
+    Drain(lifecycle::Options),
     /// Return a drained or decommissioning broker to service
-    Resume(duty::ResumeOptions),
+    Resume(lifecycle::ResumeOptions),
     /// Reassign all replicas of a broker, then remove it from the cluster permanently
-    Decommission(duty::Options),
+    Decommission(lifecycle::Options),
     /// Accept a new certificate identity for a broker; brokers authenticate each other by the names in their
     /// certificates
     Trust(trust::Options),
 }
 
-pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let mut operator = Operator::new(context, rpc);
+pub async fn run(context: &Context, rpc: RpcOptions, action: Action) -> Result<Exit, Failure> {
+    let mut operator = OperatorClient::new(context, rpc);
     match action {
         Action::List => show::list(context, &mut operator).await,
         Action::Describe(options) => show::describe(context, &mut operator, options).await,
-        Action::Drain(options) => duty::drain(context, &mut operator, options).await,
-        Action::Resume(options) => duty::resume(context, &mut operator, options).await,
+        Action::Drain(options) => lifecycle::drain(context, &mut operator, options).await,
+        Action::Resume(options) => lifecycle::resume(context, &mut operator, options).await,
         Action::Trust(options) => trust::run(context, &mut operator, options).await,
-        Action::Decommission(options) => duty::decommission(context, &mut operator, options).await,
+        Action::Decommission(options) => {
+            lifecycle::decommission(context, &mut operator, options).await
+        }
     }
 }

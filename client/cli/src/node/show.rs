@@ -3,13 +3,13 @@
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_proto::address::join_host_port;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::load::{self, Load};
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -26,7 +26,7 @@ struct Listener {
 }
 
 #[derive(Debug, Serialize)]
-struct Node {
+struct NodeDetails {
     node_id: i32,
     rack: Option<String>,
     /// `active`, `draining` or `decommissioning`; a witness's starts with `witness`.
@@ -44,33 +44,33 @@ struct Node {
     disk: u64,
 }
 
-impl From<api::Broker> for Node {
-    fn from(told: api::Broker) -> Node {
-        let known = |text: String| Some(text).filter(|text| !text.is_empty());
-        let listeners = told.listeners.into_iter().map(|listener| Listener {
+impl From<api::Broker> for NodeDetails {
+    fn from(reported: api::Broker) -> NodeDetails {
+        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+        let listeners = reported.listeners.into_iter().map(|listener| Listener {
             name: listener.name,
             host: listener.host,
             port: listener.port,
         });
-        Node {
-            node_id: told.node_id,
-            rack: known(told.rack),
-            drained: told.alive && told.duty == "draining" && told.leaders == 0,
-            duty: told.duty,
-            alive: told.alive,
-            version: known(told.version),
-            metadata_role: known(told.metadata_role),
-            metadata_lag: told.metadata_lag,
-            replicas: told.replicas,
-            leaders: told.leaders,
-            rpc_address: told.rpc_address,
+        NodeDetails {
+            node_id: reported.node_id,
+            rack: non_empty(reported.rack),
+            drained: reported.alive && reported.duty == "draining" && reported.leaders == 0,
+            duty: reported.duty,
+            alive: reported.alive,
+            version: non_empty(reported.version),
+            metadata_role: non_empty(reported.metadata_role),
+            metadata_lag: reported.metadata_lag,
+            replicas: reported.replicas,
+            leaders: reported.leaders,
+            rpc_address: reported.rpc_address,
             listeners: listeners.collect(),
-            disk: told.disk,
+            disk: reported.disk,
         }
     }
 }
 
-impl Node {
+impl NodeDetails {
     fn state(&self) -> String {
         if self.drained { "drained" } else { &self.duty }.to_owned()
     }
@@ -82,16 +82,16 @@ impl Node {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<NodeWithLoad>);
+struct NodeList(Vec<NodeWithLoad>);
 
 #[derive(Debug, Serialize)]
 struct NodeWithLoad {
     #[serde(flatten)]
-    node: Node,
+    node: NodeDetails,
     load: Option<Load>,
 }
 
-impl Shown for List {
+impl Printable for NodeList {
     fn table(&self) -> String {
         let headers = [
             ">NODE",
@@ -126,7 +126,7 @@ impl Shown for List {
     }
 }
 
-impl Shown for Node {
+impl Printable for NodeDetails {
     fn table(&self) -> String {
         let mut table = Table::new(&["FIELD", "VALUE"]);
         let mut row = |field: &str, value: String| table.row([field.to_owned(), value]);
@@ -149,27 +149,30 @@ impl Shown for Node {
     }
 }
 
-pub(super) async fn list(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
+pub(super) async fn list(
+    context: &Context,
+    operator: &mut OperatorClient,
+) -> Result<Exit, Failure> {
     let brokers = operator.cluster().await?.brokers;
     let loads = load::fetch(operator).await?.brokers;
     let nodes = brokers.into_iter().map(|broker| {
         let entry = loads.iter().find(|entry| entry.node_id == broker.node_id);
         NodeWithLoad {
             load: entry.and_then(|entry| entry.load.clone()).map(Load::from),
-            node: Node::from(broker),
+            node: NodeDetails::from(broker),
         }
     });
-    context.out.show(&List(nodes.collect()))?;
+    context.out.show(&NodeList(nodes.collect()))?;
     Ok(Exit::Done)
 }
 
 pub(super) async fn describe(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: Options,
 ) -> Result<Exit, Failure> {
-    let told = find(operator.cluster().await?, options.id)?;
-    context.out.show(&Node::from(told))?;
+    let reported = find(operator.cluster().await?, options.id)?;
+    context.out.show(&NodeDetails::from(reported))?;
     Ok(Exit::Done)
 }
 
@@ -187,8 +190,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_that_is_away_is_shown_as_far_as_it_is_known() {
-        let told = api::Broker {
+    fn a_dead_broker_is_shown_with_its_known_fields() {
+        let reported = api::Broker {
             node_id: 2,
             rpc_address: "a:1".into(),
             listeners: vec![api::Listener {
@@ -200,7 +203,7 @@ mod tests {
             replicas: 3,
             ..api::Broker::default()
         };
-        let node = Node::from(told.clone());
+        let node = NodeDetails::from(reported.clone());
         let table = node.table();
         for line in [
             "alive             no\n",
@@ -213,9 +216,12 @@ mod tests {
 NODE  ALIVE  STATE     REPLICAS  LEADERS  METADATA  LAG  RACK  VERSION  DISK  ALARMS
    2  no     draining         3        0  -           -  -     -           -  -
 ";
-        assert_eq!(List(vec![NodeWithLoad { node, load: None }]).table(), table);
+        assert_eq!(
+            NodeList(vec![NodeWithLoad { node, load: None }]).table(),
+            table
+        );
         let cluster = api::DescribeClusterResponse {
-            brokers: vec![told],
+            brokers: vec![reported],
             ..api::DescribeClusterResponse::default()
         };
         assert_eq!(find(cluster, 3).unwrap_err().exit(), Exit::NotFound);

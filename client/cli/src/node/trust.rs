@@ -3,11 +3,11 @@
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table};
+use logctl_common::output::{Printable, Table};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -21,12 +21,12 @@ pub struct Options {
 }
 
 #[derive(Debug, Serialize)]
-struct Trusted {
+struct TrustedIdentity {
     node_id: i32,
     identity: Option<String>,
 }
 
-impl Shown for Trusted {
+impl Printable for TrustedIdentity {
     fn table(&self) -> String {
         let mut table = Table::new(&[">NODE", "IDENTITY"]);
         let next = || "the next one presented".to_owned();
@@ -40,19 +40,19 @@ impl Shown for Trusted {
 
 pub(super) async fn run(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: Options,
 ) -> Result<Exit, Failure> {
     let (node_id, identity) = (options.id, options.identity);
-    let wanted = api::TrustBrokerRequest {
+    let request = api::TrustBrokerRequest {
         node_id,
         identity: identity.clone().unwrap_or_default(),
     };
     let what = format!("certificate of node {node_id}");
-    let asked = operator.ask(&what, |mut client| async move {
-        client.trust_broker(wanted).await
+    let call = operator.call_admin(&what, |mut client| async move {
+        client.trust_broker(request).await
     });
-    asked.await?;
-    context.out.show(&Trusted { node_id, identity })?;
+    call.await?;
+    context.out.show(&TrustedIdentity { node_id, identity })?;
     Ok(Exit::Done)
 }

@@ -30,7 +30,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(900);
 
 /// A request that can be sent any number of times.
-pub struct Request {
+pub struct S3Request {
     method: Method,
     location: Location,
     is_for_bucket: bool,
@@ -39,7 +39,7 @@ pub struct Request {
     body: Bytes,
 }
 
-impl Request {
+impl S3Request {
     /// A request for the bucket of `location`, whose key only appears in errors.
     pub fn for_bucket(method: Method, location: &Location) -> Self {
         Self {
@@ -123,7 +123,7 @@ impl From<HttpError> for AttemptError {
 }
 
 impl AttemptError {
-    fn of(response: &Response, document: Option<ErrorDocument>) -> Self {
+    fn from_response(response: &Response, document: Option<ErrorDocument>) -> Self {
         let status = response.status.as_u16();
         let (code, message) = match document {
             Some(document) => (document.code, document.message),
@@ -151,9 +151,9 @@ impl AttemptError {
 }
 
 /// The retry state of one request.
-pub struct Retry {
+pub struct RetryState {
     /// Advances with each failed attempt. Modulo the number of endpoints, it selects the endpoint.
-    turn: usize,
+    endpoint_index: usize,
     failures: usize,
     first_failure: Option<Instant>,
 }
@@ -164,7 +164,7 @@ pub struct S3Client {
     preferred: AtomicUsize,
     /// Until a server has responded, each endpoint is tried only once, so that a wrong address
     /// fails quickly.
-    was_answered: Arc<AtomicBool>,
+    has_responded: Arc<AtomicBool>,
     tls: Option<Tls>,
     credentials: Option<Credentials>,
     region: String,
@@ -183,7 +183,7 @@ impl S3Client {
         Self {
             endpoints,
             preferred: AtomicUsize::new(0),
-            was_answered: Arc::default(),
+            has_responded: Arc::default(),
             tls,
             credentials,
             region: region.to_owned(),
@@ -192,7 +192,7 @@ impl S3Client {
     }
 
     /// Returns a successful response, whose body is still to be read.
-    pub async fn send(&self, request: &Request) -> Result<Response, S3Error> {
+    pub async fn send(&self, request: &S3Request) -> Result<Response, S3Error> {
         let mut retry = self.retry();
         loop {
             match self.attempt(request, &retry).await {
@@ -205,7 +205,7 @@ impl S3Client {
     /// Returns the parsed document of a successful response.
     pub async fn fetch<T>(
         &self,
-        request: &Request,
+        request: &S3Request,
         parse: fn(&str) -> Result<T, instant_xml::Error>,
     ) -> Result<T, S3Error> {
         let mut retry = self.retry();
@@ -215,7 +215,7 @@ impl S3Client {
                 let text = response.text().await?;
                 // An operation that fails after the status line has been sent reports that in the body.
                 parse(&text).map_err(|error| match instant_xml::from_str(&text) {
-                    Ok(document) => AttemptError::of(&response, Some(document)),
+                    Ok(document) => AttemptError::from_response(&response, Some(document)),
                     Err(_) => HttpError::Invalid(format!("unexpected answer: {error}")).into(),
                 })
             };
@@ -232,7 +232,7 @@ impl S3Client {
         prefix: &Location,
         parameters: impl IntoIterator<Item = (&'static str, String)>,
     ) -> Result<ListObjectsV2Response, S3Error> {
-        let mut request = Request::for_bucket(Method::Get, prefix)
+        let mut request = S3Request::for_bucket(Method::Get, prefix)
             .query("list-type", 2)
             .query("encoding-type", "url")
             .query("prefix", &prefix.key);
@@ -245,9 +245,9 @@ impl S3Client {
         self.bucket_at(0, location).map_err(Failure::usage)
     }
 
-    pub fn retry(&self) -> Retry {
-        Retry {
-            turn: self.preferred.load(Ordering::Relaxed),
+    pub fn retry(&self) -> RetryState {
+        RetryState {
+            endpoint_index: self.preferred.load(Ordering::Relaxed),
             failures: 0,
             first_failure: None,
         }
@@ -255,29 +255,32 @@ impl S3Client {
 
     pub async fn attempt(
         &self,
-        request: &Request,
-        retry: &Retry,
+        request: &S3Request,
+        retry: &RetryState,
     ) -> Result<Response, AttemptError> {
-        let url = self.url(request, retry.turn).map_err(HttpError::Invalid)?;
+        let url = self
+            .url(request, retry.endpoint_index)
+            .map_err(HttpError::Invalid)?;
         tracing::debug!(method = %request.method, location = %request.location, at = http::address(&url), "S3 request");
         let (tls, stall_limit) = (self.tls.as_ref(), self.retry_for / 2);
-        let was_answered = self.was_answered.clone();
+        let has_responded = self.has_responded.clone();
         let outgoing = http::Request {
             method: request.method.to_str(),
             headers: &request.headers,
             body: request.body.clone(),
-            on_response: Arc::new(move || was_answered.store(true, Ordering::Relaxed)),
+            on_response: Arc::new(move || has_responded.store(true, Ordering::Relaxed)),
             ..http::request(&url, stall_limit)
         };
         let sent = http::send(&url, tls, outgoing).await;
         let mut response = sent.map_err(AttemptError::Send)?;
         if response.status.is_success() {
-            self.preferred.store(retry.turn, Ordering::Relaxed);
+            self.preferred
+                .store(retry.endpoint_index, Ordering::Relaxed);
             return Ok(response);
         }
         let text = response.text().await.unwrap_or_default();
         let document = instant_xml::from_str(&text).ok();
-        Err(AttemptError::of(&response, document))
+        Err(AttemptError::from_response(&response, document))
     }
 
     /// Waits before the next attempt, which goes to the next endpoint.
@@ -286,8 +289,8 @@ impl S3Client {
     /// If there is to be no further attempt.
     pub async fn back_off(
         &self,
-        request: &Request,
-        retry: &mut Retry,
+        request: &S3Request,
+        retry: &mut RetryState,
         error: AttemptError,
     ) -> Result<(), S3Error> {
         retry.failures += 1;
@@ -295,32 +298,35 @@ impl S3Client {
             .first_failure
             .get_or_insert_with(Instant::now)
             .elapsed();
-        let may_retry = match self.was_answered.load(Ordering::Relaxed) {
+        let may_retry = match self.has_responded.load(Ordering::Relaxed) {
             true => failing_for < self.retry_for,
             false => retry.failures < self.endpoints.len(),
         };
         if !error.is_transient() || !may_retry {
-            return Err(self.explain(request, retry.turn, error));
+            return Err(self.explain(request, retry.endpoint_index, error));
         }
         tracing::debug!(?error, "retrying the S3 request");
-        retry.turn += 1;
+        retry.endpoint_index += 1;
         let backoff = BACKOFF_MIN * (1 << retry.failures.min(8));
         tokio::time::sleep(backoff.min(BACKOFF_MAX)).await;
         Ok(())
     }
 
-    fn endpoint(&self, turn: usize) -> &Url {
-        &self.endpoints[turn % self.endpoints.len()]
+    fn endpoint(&self, endpoint_index: usize) -> &Url {
+        &self.endpoints[endpoint_index % self.endpoints.len()]
     }
 
-    fn bucket_at(&self, turn: usize, location: &Location) -> Result<Bucket, String> {
-        let (endpoint, name) = (self.endpoint(turn).clone(), location.bucket.clone());
+    fn bucket_at(&self, endpoint_index: usize, location: &Location) -> Result<Bucket, String> {
+        let (endpoint, name) = (
+            self.endpoint(endpoint_index).clone(),
+            location.bucket.clone(),
+        );
         Bucket::new(endpoint, UrlStyle::Path, name, self.region.clone())
             .map_err(|error| error.to_string())
     }
 
-    fn url(&self, request: &Request, turn: usize) -> Result<Url, String> {
-        let bucket = self.bucket_at(turn, &request.location)?;
+    fn url(&self, request: &S3Request, endpoint_index: usize) -> Result<Url, String> {
+        let bucket = self.bucket_at(endpoint_index, &request.location)?;
         let key = match request.location.key.as_str() {
             _ if request.is_for_bucket => "",
             key if location::fits_in_url(key) => key,
@@ -348,8 +354,11 @@ impl S3Client {
         ))
     }
 
-    fn explain(&self, request: &Request, turn: usize, error: AttemptError) -> S3Error {
-        let (location, at) = (&request.location, http::address(self.endpoint(turn)));
+    fn explain(&self, request: &S3Request, endpoint_index: usize, error: AttemptError) -> S3Error {
+        let (location, at) = (
+            &request.location,
+            http::address(self.endpoint(endpoint_index)),
+        );
         let (status, failure) = match error {
             AttemptError::Send(SendError::Tls(error)) => (None, error.into()),
             AttemptError::Send(SendError::Http(HttpError::Transport(why))) => {

@@ -141,6 +141,6 @@ async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
         return Err(Failure::new(Exit::Failed, "no broker has an S3 listener")
             .hint("set s3.listen and s3.key_file on the brokers, or run `logctl dev up --s3`"));
     }
-    let reachable = |(url, kafka): (String, String)| endpoints::url_from_here(&url, &kafka);
+    let reachable = |(url, kafka): (String, String)| endpoints::resolve_url_wildcard(&url, &kafka);
     Ok(reported.into_iter().map(reachable).collect())
 }

@@ -20,7 +20,7 @@ use logd_client_tools::properties::http::{HttpError, Response};
 use rusty_s3::Method;
 use tempfile::NamedTempFile;
 
-use super::client::{Request, S3Client};
+use super::client::{S3Client, S3Request};
 use super::location::Location;
 use super::{Transfer, connect};
 
@@ -187,11 +187,11 @@ fn length(response: &Response) -> Option<u64> {
 
 /// The object's size and ETag. A refused HEAD has no body, so it is repeated as a GET to learn the reason.
 async fn head(client: &S3Client, location: &Location) -> Result<(u64, String), Failure> {
-    let request = Request::for_object(Method::Head, location);
+    let request = S3Request::for_object(Method::Head, location);
     let response = match client.send(&request).await {
         Err(error) if matches!(error.status, Some(400..500)) => {
             client
-                .send(&Request::for_object(Method::Get, location))
+                .send(&S3Request::for_object(Method::Get, location))
                 .await?
         }
         response => response?,
@@ -251,8 +251,9 @@ impl Download<'_> {
         Ok(Some(etag::of_parts(&md5s)))
     }
 
-    fn request(&self, method: Method) -> Request {
-        Request::for_object(method, self.location).header("if-match", format!("\"{}\"", self.etag))
+    fn request(&self, method: Method) -> S3Request {
+        S3Request::for_object(method, self.location)
+            .header("if-match", format!("\"{}\"", self.etag))
     }
 
     /// Copies the bytes from the current position to `end`, and returns their MD5.

@@ -106,7 +106,7 @@ pub async fn run(context: &Context, client: &S3Client, options: Options) -> Resu
         for entry in page {
             text += &match context.out.format {
                 Format::Table => row(
-                    &or_dash(entry.modified_at.map(times::shown_in_seconds)),
+                    &or_dash(entry.modified_at.map(times::format_local_seconds)),
                     &or_dash(entry.size_bytes.map(HumanBytes)),
                     &entry.key,
                 ),

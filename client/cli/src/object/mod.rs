@@ -16,7 +16,7 @@ use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use location::Location;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 use logctl_records::etag;
 use serde::Serialize;
 
@@ -66,7 +66,7 @@ impl Transfer {
         }
     }
 
-    fn report(self, out: Out, verb: &str) -> Result<Exit, Failure> {
+    fn report(self, out: OutputWriter, verb: &str) -> Result<Exit, Failure> {
         out.show_json(&self)?;
         let (bucket, key, size) = (self.bucket, self.key, HumanBytes(self.size_bytes));
         out.note(&format!("{verb} {} ({size})", Location { bucket, key }));
@@ -100,8 +100,8 @@ fn check_etag(location: &Location, stored: &str, computed: &str) -> Result<(), F
 }
 
 /// Counts bytes, and draws them if stderr is a terminal.
-fn progress(out: Out, total: Option<u64>) -> ProgressBar {
-    if !out.is_watched() {
+fn progress(out: OutputWriter, total: Option<u64>) -> ProgressBar {
+    if !out.shows_progress() {
         return ProgressBar::hidden();
     }
     let template = match total {

@@ -21,7 +21,7 @@ use rusty_s3::Method;
 use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload};
 use tokio::sync::mpsc;
 
-use super::client::{Request, S3Client};
+use super::client::{S3Client, S3Request};
 use super::location::Location;
 use super::{Transfer, connect};
 use crate::interrupt;
@@ -32,7 +32,7 @@ const PART_BYTES_MIN: usize = 5 << 20;
 const PART_BYTES_DEFAULT: usize = 8 << 20;
 
 /// Short, because the user who pressed Ctrl-C is waiting.
-const ABORT_WITHIN: Duration = Duration::from_secs(10);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -172,7 +172,7 @@ pub async fn run(
         upload_id: None,
     };
     let mut signals = Signals::listen();
-    let result = interrupt::unless(
+    let result = interrupt::run_unless_interrupted(
         signals.next(),
         &location.to_string(),
         "logctl object ls",
@@ -183,7 +183,7 @@ pub async fn run(
     upload.progress.finish_and_clear();
     if result.is_err() {
         let aborted = tokio::select! {
-            aborted = tokio::time::timeout(ABORT_WITHIN, upload.abort()) => aborted == Ok(true),
+            aborted = tokio::time::timeout(ABORT_TIMEOUT, upload.abort()) => aborted == Ok(true),
             _ = signals.next() => false,
         };
         if !aborted {
@@ -210,10 +210,10 @@ impl Upload<'_> {
         let first = parts.recv().await;
         let first = first.ok_or_else(|| Failure::new(Exit::Failed, "cannot read the input"))??;
         if first.data.len() < part_bytes {
-            let request = self.with_metadata(Request::for_object(Method::Put, self.location));
+            let request = self.with_metadata(S3Request::for_object(Method::Put, self.location));
             return Ok(etag::of_object(self.send_part(request, first).await?));
         }
-        let create = Request::for_object(Method::Post, self.location).query("uploads", "");
+        let create = S3Request::for_object(Method::Post, self.location).query("uploads", "");
         let create = self.with_metadata(create);
         let created = self
             .client
@@ -234,7 +234,7 @@ impl Upload<'_> {
         Ok(etag)
     }
 
-    fn with_metadata(&self, request: Request) -> Request {
+    fn with_metadata(&self, request: S3Request) -> S3Request {
         match &self.content_type {
             Some(content_type) => request.header("content-type", content_type),
             None => request,
@@ -251,13 +251,13 @@ impl Upload<'_> {
             let message = format!("{}: more than {PARTS_MAX} parts", self.location);
             return Err(Failure::new(Exit::Failed, message).hint("increase --part-size"));
         }
-        let request = Request::for_object(Method::Put, self.location)
+        let request = S3Request::for_object(Method::Put, self.location)
             .query("partNumber", number)
             .query("uploadId", id);
         self.send_part(request, part?).await
     }
 
-    async fn send_part(&self, request: Request, part: Part) -> Result<[u8; 16], Failure> {
+    async fn send_part(&self, request: S3Request, part: Part) -> Result<[u8; 16], Failure> {
         let size = part.data.len() as u64;
         let response = self.client.send(&request.body(part.data, part.md5)).await?;
         let stored = response.header("etag").unwrap_or_default();
@@ -273,7 +273,7 @@ impl Upload<'_> {
         let bucket = self.client.bucket(self.location)?;
         let etags = etags.iter().map(String::as_str);
         let action = bucket.complete_multipart_upload(None, &self.location.key, id, etags);
-        let request = Request::for_object(Method::Post, self.location)
+        let request = S3Request::for_object(Method::Post, self.location)
             .query("uploadId", id)
             .document(action.body());
         let parse = CompleteMultipartUploadResponse::parse;
@@ -288,7 +288,7 @@ impl Upload<'_> {
         let Some(id) = &self.upload_id else {
             return true;
         };
-        let request = Request::for_object(Method::Delete, self.location).query("uploadId", id);
+        let request = S3Request::for_object(Method::Delete, self.location).query("uploadId", id);
         match self.client.send(&request).await {
             Ok(_) => true,
             Err(error) => error.status == Some(404),

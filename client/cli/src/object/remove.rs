@@ -4,13 +4,13 @@ use clap::Args;
 use indicatif::HumanBytes;
 use logctl_common::confirm;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
 use logctl_common::output::count;
 use rusty_s3::Method;
 use rusty_s3::actions::{DeleteObjectsResponse, ObjectIdentifier};
 use serde::Serialize;
 
-use super::client::{Request, S3Client};
+use super::client::{S3Client, S3Request};
 use super::connect;
 use super::list::Listing;
 use super::location::{self, Location};
@@ -41,10 +41,10 @@ pub async fn run(
     options: Options,
 ) -> Result<Exit, Failure> {
     if options.recursive {
-        confirm::must_be_able_to_ask(options.yes, "deleting recursively")?;
+        confirm::require_terminal_or_yes(options.yes, "deleting recursively")?;
     }
     let client = &server.client(context).await?;
-    let (mut removals, mut tally) = (Vec::new(), Tally::default());
+    let (mut removals, mut tally) = (Vec::new(), ExitSummary::default());
     for location in options.locations {
         let (location, result) = match options.recursive {
             true => {
@@ -68,9 +68,9 @@ pub async fn run(
                     key: location.key,
                     deleted_objects,
                 });
-                tally.done();
+                tally.record_success();
             }
-            Err(failure) => tally.failed(context.out.fail(&failure)),
+            Err(failure) => tally.record_failure(context.out.fail(&failure)),
         }
     }
     context.out.show_json(&removals)?;
@@ -113,7 +113,7 @@ async fn remove_tree(client: &S3Client, prefix: &Location, yes: bool) -> Result<
             return Err(nothing());
         }
         let (objects, bytes) = (count(objects, "object"), HumanBytes(bytes));
-        if !confirm::agreed(
+        if !confirm::prompt(
             &format!("{prefix} has {objects} ({bytes})\n"),
             confirm::DELETE,
         )? {
@@ -140,7 +140,7 @@ async fn delete_prefix(client: &S3Client, prefix: &Location) -> Result<u64, Fail
 
 async fn delete_by_url(client: &S3Client, location: &Location) -> Result<(), Failure> {
     super::check_addressable(location)?;
-    let request = Request::for_object(Method::Delete, location);
+    let request = S3Request::for_object(Method::Delete, location);
     client.send(&request).await?;
     Ok(())
 }
@@ -157,7 +157,7 @@ async fn delete_keys(
         let objects: Vec<_> = bulk.into_iter().map(ObjectIdentifier::new).collect();
         let bucket = client.bucket(within)?;
         let (document, _) = bucket.delete_objects(None, objects.iter()).body_with_md5();
-        let request = Request::for_bucket(Method::Post, within).query("delete", "");
+        let request = S3Request::for_bucket(Method::Post, within).query("delete", "");
         let request = request.document(document);
         let response = client.fetch(&request, DeleteObjectsResponse::parse).await?;
         if let Some(error) = response.errors.first() {

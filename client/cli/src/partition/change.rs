@@ -8,18 +8,18 @@ use clap::Args;
 use logctl_common::args::{self, PartitionName};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, joined};
+use logctl_common::output::{Printable, Table, joined};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 use tonic::Code;
 
 use super::show::find;
-use crate::copies;
-use crate::operator::Operator;
-use crate::watch::{Step, until_over};
+use crate::catch_up;
+use crate::operator::OperatorClient;
+use crate::watch::{PollStatus, poll_until_done};
 
 /// The default timeout of `--watch`. A partition may hold much data.
-const WAIT: Duration = Duration::from_secs(60 * 60);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Debug, Args)]
 pub struct TransferOptions {
@@ -52,14 +52,14 @@ pub struct CancelOptions {
 }
 
 #[derive(Debug, Serialize)]
-struct Changed {
+struct PartitionChange {
     topic: String,
     partition: i32,
     /// `transferred`, `unchanged`, `moving`, `moved` or `going_back`.
     status: &'static str,
 }
 
-impl Shown for Changed {
+impl Printable for PartitionChange {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", ">PARTITION", "STATUS"]);
         table.row([
@@ -72,7 +72,7 @@ impl Shown for Changed {
 }
 
 fn show(context: &Context, name: &PartitionName, status: &'static str) -> Result<Exit, Failure> {
-    context.out.show(&Changed {
+    context.out.show(&PartitionChange {
         topic: name.topic.clone(),
         partition: name.partition,
         status,
@@ -82,20 +82,20 @@ fn show(context: &Context, name: &PartitionName, status: &'static str) -> Result
 
 pub(super) async fn transfer(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: TransferOptions,
 ) -> Result<Exit, Failure> {
     let name = options.partition;
-    let wanted = api::TransferLeaderRequest {
+    let request = api::TransferLeaderRequest {
         topic: name.topic.clone(),
         partition: name.partition,
         to: options.to,
     };
     let what = format!("leadership of {name}");
-    let asked = operator.ask(&what, |mut client| async move {
-        client.transfer_leader(wanted).await
+    let call = operator.call_admin(&what, |mut client| async move {
+        client.transfer_leader(request).await
     });
-    match asked.await {
+    match call.await {
         Ok(api::Done {}) => show(context, &name, "transferred"),
         Err(refused) if refused.code == Some(Code::AlreadyExists) => {
             show(context, &name, "unchanged")
@@ -104,86 +104,86 @@ pub(super) async fn transfer(
     }
 }
 
-async fn order_move(
-    operator: &mut Operator,
+async fn request_move(
+    operator: &mut OperatorClient,
     name: &PartitionName,
     replicas: Vec<i32>,
 ) -> Result<(), Failure> {
-    let wanted = api::MovePartitionRequest {
+    let request = api::MovePartitionRequest {
         topic: name.topic.clone(),
         partition: name.partition,
         replicas,
     };
     let what = format!("move of {name}");
-    let asked = operator.ask(&what, |mut client| async move {
-        client.move_partition(wanted).await
+    let call = operator.call_admin(&what, |mut client| async move {
+        client.move_partition(request).await
     });
-    asked.await?;
+    call.await?;
     Ok(())
 }
 
 pub(super) async fn begin_move(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: MoveOptions,
 ) -> Result<Exit, Failure> {
     let name = options.partition;
     let replicas = options.to.len();
-    order_move(operator, &name, options.to).await?;
+    request_move(operator, &name, options.to).await?;
     if replicas == 2 {
         context.out.note(crate::topic::TWO_REPLICAS);
     }
     if !options.watch {
         return show(context, &name, "moving");
     }
-    operator.watching();
-    let limit = context.timeout_or(WAIT);
+    operator.use_poll_timeout();
+    let limit = context.timeout_or(WATCH_TIMEOUT);
     let what = format!("move of {name}");
-    let over = until_over(context.out, &what, limit, async || {
-        let told = operator.partitions(Some(&name.topic)).await?;
-        let partition = find(told, &name)?;
-        let Step::Going(line) = progress(&name, &partition) else {
-            return Ok(Step::Over(()));
+    let polling = poll_until_done(context.out, &what, limit, async || {
+        let response = operator.partitions(Some(&name.topic)).await?;
+        let partition = find(response, &name)?;
+        let PollStatus::Pending(line) = progress(&name, &partition) else {
+            return Ok(PollStatus::Done(()));
         };
         let is_target = |node| partition.target.contains(&node);
-        Ok(Step::Going(
-            copies::with_progress(operator, line, is_target).await,
+        Ok(PollStatus::Pending(
+            catch_up::with_progress(operator, line, is_target).await,
         ))
     });
-    over.await?;
+    polling.await?;
     show(context, &name, "moved")
 }
 
 /// The metadata clears `before` once the Raft group has only the new replicas.
-fn progress(name: &PartitionName, told: &api::Partition) -> Step<()> {
-    if told.before.is_empty() {
-        return Step::Over(());
+fn progress(name: &PartitionName, partition: &api::Partition) -> PollStatus<()> {
+    if partition.before.is_empty() {
+        return PollStatus::Done(());
     }
-    let behind = told
+    let behind = partition
         .lags
         .iter()
-        .filter(|lag| told.target.contains(&lag.node_id));
+        .filter(|lag| partition.target.contains(&lag.node_id));
     let behind = behind.map(|lag| lag.entries).max().unwrap_or(0);
-    let filled = match &told.learners[..] {
+    let catching_up = match &partition.learners[..] {
         [] => String::new(),
         learners => format!(
             ", catching up on {} (lag in entries: {behind})",
             joined(learners)
         ),
     };
-    Step::Going(format!(
-        "{name} goes to {}: voters {}{filled}",
-        joined(&told.target),
-        joined(&told.voters),
+    PollStatus::Pending(format!(
+        "{name} goes to {}: voters {}{catching_up}",
+        joined(&partition.target),
+        joined(&partition.voters),
     ))
 }
 
 pub(super) async fn cancel_move(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: CancelOptions,
 ) -> Result<Exit, Failure> {
     // An empty list restores the previous replicas.
-    order_move(operator, &options.partition, Vec::new()).await?;
+    request_move(operator, &options.partition, Vec::new()).await?;
     show(context, &options.partition, "going_back")
 }

@@ -12,7 +12,7 @@ use clap::Subcommand;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -32,8 +32,8 @@ pub enum Action {
     Recover(recover::RecoverOptions),
 }
 
-pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let mut operator = Operator::new(context, rpc);
+pub async fn run(context: &Context, rpc: RpcOptions, action: Action) -> Result<Exit, Failure> {
+    let mut operator = OperatorClient::new(context, rpc);
     match action {
         Action::List(options) => show::list(context, &mut operator, options).await,
         Action::Describe(options) => show::describe(context, &mut operator, options).await,

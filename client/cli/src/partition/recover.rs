@@ -9,12 +9,12 @@ use clap::Args;
 use logctl_common::args::{self, PartitionName};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, joined, or_dash};
+use logctl_common::output::{Printable, Table, joined, or_dash};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::failover;
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 #[derive(Debug, Args)]
 pub struct RecoverOptions {
@@ -33,7 +33,7 @@ pub struct RecoverOptions {
 }
 
 #[derive(Debug, Serialize)]
-struct Replica {
+struct ReplicaState {
     node_id: i32,
     /// The number of forced recoveries of the partition when this replica was last open.
     generation: u32,
@@ -48,7 +48,7 @@ struct Replica {
 }
 
 #[derive(Debug, Serialize)]
-struct Recovered {
+struct RecoveryReport {
     topic: String,
     partition: i32,
     /// `planned`, `begun` or `recovered`.
@@ -60,13 +60,13 @@ struct Recovered {
     generation: Option<u32>,
     /// The brokers that did not respond.
     away: Vec<i32>,
-    replicas: Vec<Replica>,
+    replicas: Vec<ReplicaState>,
 }
 
-impl Recovered {
-    fn new(name: &PartitionName, told: api::RecoverPartitionResponse) -> Recovered {
-        let survivor = told.survivor;
-        let replica = |r: api::Replica| Replica {
+impl RecoveryReport {
+    fn new(name: &PartitionName, response: api::RecoverPartitionResponse) -> RecoveryReport {
+        let survivor = response.survivor;
+        let replica = |r: api::Replica| ReplicaState {
             node_id: r.node_id,
             generation: r.generation,
             last_term: r.last_term,
@@ -76,27 +76,27 @@ impl Recovered {
             damage: Some(r.damage).filter(|why| !why.is_empty()),
             survives: r.node_id == survivor,
         };
-        Recovered {
+        RecoveryReport {
             topic: name.topic.clone(),
             partition: name.partition,
-            status: match (told.generation, told.led) {
+            status: match (response.generation, response.led) {
                 (0, _) => "planned",
                 (_, false) => "begun",
                 (_, true) => "recovered",
             },
             survivor,
-            target: told.target,
-            generation: (told.generation > 0).then_some(told.generation),
-            away: told.away,
-            replicas: told.replicas.into_iter().map(replica).collect(),
+            target: response.target,
+            generation: (response.generation > 0).then_some(response.generation),
+            away: response.away,
+            replicas: response.replicas.into_iter().map(replica).collect(),
         }
     }
 }
 
-impl Shown for Recovered {
+impl Printable for RecoveryReport {
     fn table(&self) -> String {
-        let mut whole = Table::new(&["TOPIC", ">PARTITION", "STATUS", ">FROM", "REPLICAS"]);
-        whole.row([
+        let mut summary = Table::new(&["TOPIC", ">PARTITION", "STATUS", ">FROM", "REPLICAS"]);
+        summary.row([
             self.topic.clone(),
             self.partition.to_string(),
             self.status.to_owned(),
@@ -128,13 +128,13 @@ impl Shown for Recovered {
                 state,
             ]);
         }
-        format!("{}\n{}", whole.render(), replicas.render())
+        format!("{}\n{}", summary.render(), replicas.render())
     }
 }
 
-fn say_what_it_means(context: &Context, shown: &Recovered) {
-    let survivor = shown.survivor;
-    let own = shown.replicas.iter().find(|r| r.survives);
+fn explain_consequences(context: &Context, report: &RecoveryReport) {
+    let survivor = report.survivor;
+    let own = report.replicas.iter().find(|r| r.survives);
     if let Some(own) = own {
         let committed = or_dash(own.high_watermark);
         context.out.note(&format!(
@@ -144,7 +144,7 @@ fn say_what_it_means(context: &Context, shown: &Recovered) {
             own.end_offset
         ));
     }
-    let longest = shown.replicas.iter().map(|r| r.end_offset).max();
+    let longest = report.replicas.iter().map(|r| r.end_offset).max();
     if let (Some(longest), Some(own)) = (longest, own)
         && longest > own.end_offset
     {
@@ -153,8 +153,8 @@ fn say_what_it_means(context: &Context, shown: &Recovered) {
             own.end_offset
         ));
     }
-    if !shown.away.is_empty() {
-        let away = joined(&shown.away);
+    if !report.away.is_empty() {
+        let away = joined(&report.away);
         context.out.note(&format!(
             "did not answer: {away}. Make sure that they are stopped: if they run somewhere out of \
              reach, they keep acknowledging records that will be thrown away. When they come back, \
@@ -165,7 +165,7 @@ fn say_what_it_means(context: &Context, shown: &Recovered) {
         "if it has too few replicas now, `logctl cluster rebalance run` adds some when there are \
          brokers for them",
     );
-    if shown.status == "begun" {
+    if report.status == "begun" {
         context.out.note(&format!(
             "the recovery is decided, but broker {survivor} does not lead yet; it will as soon as \
              it can"
@@ -175,7 +175,7 @@ fn say_what_it_means(context: &Context, shown: &Recovered) {
 
 pub(super) async fn recover(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: RecoverOptions,
 ) -> Result<Exit, Failure> {
     let name = options.partition;
@@ -184,7 +184,7 @@ pub(super) async fn recover(
         return Err(Failure::usage(message)
             .hint("inspect the replicas with --dry-run, then confirm with --accept-data-loss"));
     }
-    let wanted = api::RecoverPartitionRequest {
+    let request = api::RecoverPartitionRequest {
         topic: name.topic.clone(),
         partition: name.partition,
         accept_data_loss: options.accept_data_loss,
@@ -195,15 +195,15 @@ pub(super) async fn recover(
         .await
         .warn_if_partial(context.out);
     let what = format!("recovery of {name}");
-    let asked = operator.ask(&what, |mut client| async move {
-        client.recover_partition(wanted).await
+    let call = operator.call_admin(&what, |mut client| async move {
+        client.recover_partition(request).await
     });
-    let shown = Recovered::new(&name, asked.await?);
-    context.out.show(&shown)?;
+    let report = RecoveryReport::new(&name, call.await?);
+    context.out.show(&report)?;
     for replica in failovers.iter().filter(|r| r.partition == name.partition) {
         context.out.note(&replica.summary());
     }
-    say_what_it_means(context, &shown);
+    explain_consequences(context, &report);
     Ok(Exit::Done)
 }
 
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_there_is_and_what_would_go_on_is_shown() {
+    fn the_replicas_and_the_survivor_are_shown() {
         let replica = |node_id, last_index, high_watermark| api::Replica {
             node_id,
             last_term: 7,
@@ -221,7 +221,7 @@ mod tests {
             high_watermark,
             ..api::Replica::default()
         };
-        let told = api::RecoverPartitionResponse {
+        let response = api::RecoverPartitionResponse {
             replicas: vec![replica(1, 90, Some(85)), replica(4, 60, None)],
             away: vec![2, 3],
             survivor: 1,
@@ -237,6 +237,6 @@ NODE  RECOVERIES  LAST-TERM  LAST-INDEX  END  COMMITTED  STATE
    1           0          7          90   88         85  goes on
    4           0          7          60   58          -  is replaced
 ";
-        assert_eq!(Recovered::new(&name, told).table(), table);
+        assert_eq!(RecoveryReport::new(&name, response).table(), table);
     }
 }

@@ -6,11 +6,11 @@ use clap::Args;
 use logctl_common::args::{self, PartitionName};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, count, joined, or_dash};
+use logctl_common::output::{Printable, Table, count, joined, or_dash};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::operator::Operator;
+use crate::operator::OperatorClient;
 
 #[derive(Debug, Args)]
 pub struct ListOptions {
@@ -37,14 +37,14 @@ pub struct DescribeOptions {
 }
 
 #[derive(Debug, Serialize)]
-struct Lag {
+struct ReplicaLag {
     node_id: i32,
     /// Entries behind the leader.
     entries: u64,
 }
 
 #[derive(Debug, Serialize)]
-struct Partition {
+struct PartitionDetails {
     topic: String,
     partition: i32,
     leader: Option<i32>,
@@ -58,31 +58,31 @@ struct Partition {
     learners: Vec<i32>,
     in_sync: Vec<i32>,
     /// The lag of each replica. Empty if the leader did not respond.
-    lags: Vec<Lag>,
+    lags: Vec<ReplicaLag>,
     high_watermark: Option<i64>,
     /// The number of forced recoveries, each of which accepted data loss.
     forced_recoveries: u32,
 }
 
-impl From<api::Partition> for Partition {
-    fn from(told: api::Partition) -> Partition {
-        let lags = told.lags.into_iter().map(|lag| Lag {
+impl From<api::Partition> for PartitionDetails {
+    fn from(reported: api::Partition) -> PartitionDetails {
+        let lags = reported.lags.into_iter().map(|lag| ReplicaLag {
             node_id: lag.node_id,
             entries: lag.entries,
         });
-        Partition {
-            topic: told.topic,
-            partition: told.partition,
-            leader: told.leader,
-            epoch: (told.epoch >= 0).then_some(told.epoch),
-            target: told.target,
-            moving_from: told.before,
-            voters: told.voters,
-            learners: told.learners,
-            in_sync: told.in_sync,
+        PartitionDetails {
+            topic: reported.topic,
+            partition: reported.partition,
+            leader: reported.leader,
+            epoch: (reported.epoch >= 0).then_some(reported.epoch),
+            target: reported.target,
+            moving_from: reported.before,
+            voters: reported.voters,
+            learners: reported.learners,
+            in_sync: reported.in_sync,
             lags: lags.collect(),
-            high_watermark: told.high_watermark,
-            forced_recoveries: told.forced_recoveries,
+            high_watermark: reported.high_watermark,
+            forced_recoveries: reported.forced_recoveries,
         }
     }
 }
@@ -101,7 +101,7 @@ const HEADERS: [&str; 11] = [
     ">END",
 ];
 
-impl Partition {
+impl PartitionDetails {
     fn cells(&self) -> [String; HEADERS.len()] {
         [
             self.topic.clone(),
@@ -138,13 +138,13 @@ impl Partition {
 }
 
 #[derive(Debug, Serialize)]
-struct List {
-    partitions: Vec<Partition>,
+struct PartitionList {
+    partitions: Vec<PartitionDetails>,
     /// The brokers that did not respond. The partitions that they lead have no lags.
     silent: Vec<i32>,
 }
 
-impl Shown for List {
+impl Printable for PartitionList {
     fn table(&self) -> String {
         let mut table = Table::new(&HEADERS).wide_only(&["VOTERS", "LEARNERS"]);
         for partition in &self.partitions {
@@ -154,12 +154,12 @@ impl Shown for List {
     }
 }
 
-impl Shown for Partition {
+impl Printable for PartitionDetails {
     fn table(&self) -> String {
-        let mut whole = Table::new(&HEADERS).wide_only(&["VOTERS", "LEARNERS"]);
-        whole.row(self.cells());
+        let mut summary = Table::new(&HEADERS).wide_only(&["VOTERS", "LEARNERS"]);
+        summary.row(self.cells());
         let mut replicas = Table::new(&[">NODE", "ROLE", "TARGET", "IN-SYNC", ">LAG"]);
-        let yes = |so| if so { "yes" } else { "no" }.to_owned();
+        let yes = |value| if value { "yes" } else { "no" }.to_owned();
         for node in self.replicas() {
             let lag = self.lags.iter().find(|lag| lag.node_id == node);
             replicas.row([
@@ -170,11 +170,11 @@ impl Shown for Partition {
                 or_dash(lag.map(|lag| lag.entries)),
             ]);
         }
-        format!("{}\n{}", whole.render(), replicas.render())
+        format!("{}\n{}", summary.render(), replicas.render())
     }
 }
 
-fn note_silent(context: &Context, silent: &[i32]) {
+fn note_unresponsive(context: &Context, silent: &[i32]) {
     if !silent.is_empty() {
         let silent = joined(silent);
         context.out.note(&format!(
@@ -185,10 +185,10 @@ fn note_silent(context: &Context, silent: &[i32]) {
 
 pub(super) async fn list(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: ListOptions,
 ) -> Result<Exit, Failure> {
-    let mut told = operator.partitions(options.topic.as_deref()).await?;
+    let mut response = operator.partitions(options.topic.as_deref()).await?;
     if options.under_replicated || options.offline {
         // The broker decides, so that the list agrees with `cluster health`.
         let health = operator.health().await?;
@@ -200,28 +200,29 @@ pub(super) async fn list(
             .into_iter()
             .map(|name| (name.topic, name.partition))
             .collect();
-        told.partitions
+        response
+            .partitions
             .retain(|at| names.contains(&(at.topic.clone(), at.partition)));
     }
-    let partitions = told.partitions.into_iter().map(Partition::from);
-    let list = List {
+    let partitions = response.partitions.into_iter().map(PartitionDetails::from);
+    let list = PartitionList {
         partitions: partitions.collect(),
-        silent: told.silent,
+        silent: response.silent,
     };
     context.out.show(&list)?;
-    note_silent(context, &list.silent);
+    note_unresponsive(context, &list.silent);
     Ok(Exit::Done)
 }
 
 pub(super) async fn describe(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     options: DescribeOptions,
 ) -> Result<Exit, Failure> {
     let name = options.partition;
-    let told = operator.partitions(Some(&name.topic)).await?;
-    let silent = told.silent.clone();
-    let partition = Partition::from(find(told, &name)?);
+    let response = operator.partitions(Some(&name.topic)).await?;
+    let silent = response.silent.clone();
+    let partition = PartitionDetails::from(find(response, &name)?);
     context.out.show(&partition)?;
     let forced = u64::from(partition.forced_recoveries);
     if forced > 0 {
@@ -230,17 +231,17 @@ pub(super) async fn describe(
             count(forced, "time")
         ));
     }
-    note_silent(context, &silent);
+    note_unresponsive(context, &silent);
     Ok(Exit::Done)
 }
 
 /// Finds a partition in the response, or fails with "not found".
 pub(super) fn find(
-    told: api::ListPartitionsResponse,
+    response: api::ListPartitionsResponse,
     name: &PartitionName,
 ) -> Result<api::Partition, Failure> {
-    let mut all = told.partitions.into_iter();
-    let found = all.find(|told| told.partition == name.partition);
+    let mut all = response.partitions.into_iter();
+    let found = all.find(|partition| partition.partition == name.partition);
     found.ok_or_else(|| {
         Failure::not_found(format!("there is no partition {name}")).hint(format!(
             "list partitions with `logctl partition list --topic {}`",
@@ -254,9 +255,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_under_way_shows_who_has_it_and_who_should() {
+    fn a_reassignment_shows_current_and_assigned_replicas() {
         let lag = |node_id, entries| api::ReplicaLag { node_id, entries };
-        let partition = Partition::from(api::Partition {
+        let partition = PartitionDetails::from(api::Partition {
             topic: "t".into(),
             partition: 0,
             leader: Some(1),
@@ -284,21 +285,21 @@ NODE  ROLE     TARGET  IN-SYNC  LAG
 
     #[test]
     fn a_partition_that_nobody_leads_has_dashes() {
-        let told = api::Partition {
+        let response = api::Partition {
             topic: "t".into(),
             epoch: -1,
             target: vec![1],
             ..api::Partition::default()
         };
-        let (partitions, silent) = (vec![told], vec![1]);
+        let (partitions, silent) = (vec![response], vec![1]);
         let name = args::partition("t/1").unwrap();
-        let told = api::ListPartitionsResponse { partitions, silent };
+        let response = api::ListPartitionsResponse { partitions, silent };
         assert_eq!(
-            find(told.clone(), &name).unwrap_err().exit(),
+            find(response.clone(), &name).unwrap_err().exit(),
             Exit::NotFound
         );
         let name = args::partition("t/0").unwrap();
-        let table = Partition::from(find(told, &name).unwrap()).table();
+        let table = PartitionDetails::from(find(response, &name).unwrap()).table();
         assert!(
             table.ends_with("   1  none  yes     no         -\n"),
             "{table}"

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Out, Shown, Table};
+use logctl_common::output::{OutputWriter, Printable, Table};
 use serde::{Deserialize, Serialize};
 
 use super::client::{NOT_PERMITTED, RegistryClient};
@@ -15,7 +15,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
-pub struct Adopt {
+pub struct AdoptOptions {
     /// Adopt the topic; the other registry then loses its access, and this cannot be undone
     #[arg(long)]
     execute: bool,
@@ -25,7 +25,7 @@ pub struct Adopt {
 }
 
 #[derive(Deserialize, Serialize)]
-struct Report {
+struct AdoptionReport {
     adopted: bool,
     already_adopted: bool,
     records: u64,
@@ -46,9 +46,9 @@ struct AdoptionFinding {
 /// The broker continues an unfinished review with the next request.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Step {
+enum AdoptionResponse {
     Unfinished { progress: Progress },
-    Finished(Report),
+    Finished(AdoptionReport),
 }
 
 #[derive(Deserialize)]
@@ -58,7 +58,7 @@ struct Progress {
     checked_versions: u64,
 }
 
-impl Shown for Report {
+impl Printable for AdoptionReport {
     fn table(&self) -> String {
         if self.already_adopted {
             return String::new();
@@ -86,8 +86,12 @@ impl Shown for Report {
     }
 }
 
-async fn review(out: Out, client: &RegistryClient, options: &Adopt) -> Result<Report, Failure> {
-    let Adopt { execute, force } = options;
+async fn review(
+    out: OutputWriter,
+    client: &RegistryClient,
+    options: &AdoptOptions,
+) -> Result<AdoptionReport, Failure> {
+    let AdoptOptions { execute, force } = options;
     let path = format!("/logd/adopt?execute={execute}&force={force}&progress=true");
     let mut next_note = Instant::now();
     loop {
@@ -102,8 +106,8 @@ async fn review(out: Out, client: &RegistryClient, options: &Adopt) -> Result<Re
                 false => failure,
             });
         match step? {
-            Step::Finished(report) => return Ok(report),
-            Step::Unfinished { progress } if Instant::now() >= next_note => {
+            AdoptionResponse::Finished(report) => return Ok(report),
+            AdoptionResponse::Unfinished { progress } if Instant::now() >= next_note => {
                 let Progress {
                     records,
                     versions,
@@ -114,14 +118,18 @@ async fn review(out: Out, client: &RegistryClient, options: &Adopt) -> Result<Re
                 ));
                 next_note = Instant::now() + PROGRESS_INTERVAL;
             }
-            Step::Unfinished { .. } => {}
+            AdoptionResponse::Unfinished { .. } => {}
         }
     }
 }
 
-pub async fn run(out: Out, client: &RegistryClient, options: Adopt) -> Result<Exit, Failure> {
+pub async fn run(
+    out: OutputWriter,
+    client: &RegistryClient,
+    options: AdoptOptions,
+) -> Result<Exit, Failure> {
     let report = review(out, client, &options).await?;
-    let Adopt { execute, force } = options;
+    let AdoptOptions { execute, force } = options;
     out.show(&report)?;
     let has = |severity: &str| {
         report

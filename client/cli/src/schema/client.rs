@@ -45,12 +45,17 @@ impl RegistryClient {
         })
     }
 
-    pub async fn get(&self, path: &str) -> Result<Reply, Failure> {
+    pub async fn get(&self, path: &str) -> Result<RegistryReply, Failure> {
         self.send("GET", path, "").await
     }
 
     /// Retries while the registry is unreachable, so the request must be safe to repeat.
-    pub async fn send(&self, method: &str, path: &str, body: &str) -> Result<Reply, Failure> {
+    pub async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<RegistryReply, Failure> {
         let (url, limit) = (self.transport.url(), self.timeout);
         let mut last =
             format!("cannot reach the schema registry at {url}: no response within {limit:?}");
@@ -68,7 +73,7 @@ impl RegistryClient {
             }
         };
         let response = timeout(limit, retrying).await;
-        Ok(Reply {
+        Ok(RegistryReply {
             response: response
                 .unwrap_or(Err(Error::Unreachable(last)))
                 .map_err(failure)?,
@@ -77,7 +82,12 @@ impl RegistryClient {
     }
 
     /// Like [`RegistryClient::send`], for a request that changes something.
-    pub async fn change(&self, method: &str, path: &str, body: &str) -> Result<Reply, Failure> {
+    pub async fn change(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<RegistryReply, Failure> {
         let reply = self.send(method, path, body).await;
         reply.map_err(|failure| match failure.exit() {
             Exit::Unreachable => {
@@ -98,12 +108,12 @@ impl RegistryClient {
     }
 }
 
-pub struct Reply {
+pub struct RegistryReply {
     response: RegistryResponse,
     url: String,
 }
 
-impl Reply {
+impl RegistryReply {
     /// Whether it is an error with one of these codes.
     pub fn has_code(&self, codes: &[u32]) -> bool {
         !self.response.status.is_success()

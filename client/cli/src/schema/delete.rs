@@ -4,7 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, value_parser};
 use logctl_common::confirm;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Out, count};
+use logctl_common::output::{OutputWriter, count};
 use serde_json::{Value, json};
 
 use super::client::{
@@ -21,7 +21,7 @@ const ALREADY_DELETED: &[u32] = &[
 ];
 
 #[derive(Debug, Args)]
-pub struct Delete {
+pub struct DeleteOptions {
     /// Subject, such as orders-value
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: String,
@@ -36,14 +36,18 @@ pub struct Delete {
     yes: bool,
 }
 
-pub async fn run(out: Out, client: &RegistryClient, options: Delete) -> Result<Exit, Failure> {
-    let Delete {
+pub async fn run(
+    out: OutputWriter,
+    client: &RegistryClient,
+    options: DeleteOptions,
+) -> Result<Exit, Failure> {
+    let DeleteOptions {
         subject,
         version,
         permanent,
         yes,
     } = options;
-    confirm::must_be_able_to_ask(yes, "deleting")?;
+    confirm::require_terminal_or_yes(yes, "deleting")?;
     let (mut versions, mut path) = (
         client.versions(&subject, permanent).await?,
         subject_path(&subject),
@@ -76,7 +80,7 @@ pub async fn run(out: Out, client: &RegistryClient, options: Delete) -> Result<E
             "soft-deleted",
         ),
     };
-    if !yes && !confirm::agreed(&format!("{what}: {effect}\n"), question)? {
+    if !yes && !confirm::prompt(&format!("{what}: {effect}\n"), question)? {
         out.note("nothing was deleted");
         return Ok(Exit::Failed);
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
-pub struct Proposal {
+pub struct SchemaOptions {
     /// Subject; serializers use TOPIC-value and TOPIC-key
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub subject: String,
@@ -66,7 +66,7 @@ impl fmt::Display for Reference {
     }
 }
 
-impl Proposal {
+impl SchemaOptions {
     pub fn body(&self) -> Result<Value, Failure> {
         Ok(SchemaFile::load(&self.file, self.schema_type)?.body(&self.references))
     }

@@ -41,22 +41,22 @@ pub enum Action {
     },
     /// Print a schema, by subject or by ID
     #[command(visible_alias = "get")]
-    Show(read::Show),
+    Show(read::ShowOptions),
     /// Add a schema to a subject, unless the subject has it already
-    Register(register::Register),
+    Register(register::RegisterOptions),
     /// Check a schema against its subject's compatibility level; exits with 6 if it is incompatible
-    Check(file::Proposal),
+    Check(file::SchemaOptions),
     /// Delete a subject or one of its versions
     #[command(visible_alias = "rm")]
-    Delete(delete::Delete),
+    Delete(delete::DeleteOptions),
     /// Show or change the compatibility level of the registry or of a subject
-    Compatibility(settings::Compatibility),
+    Compatibility(settings::CompatibilityOptions),
     /// Show or change the mode of the registry or of a subject
-    Mode(settings::Mode),
+    Mode(settings::ModeOptions),
     /// Show the size and the limits of the brokers' registry, and whether schemas may have been lost
     Status,
     /// Take over the topic _schemas from another registry, with its IDs; a dry run without --execute
-    Adopt(adopt::Adopt),
+    Adopt(adopt::AdoptOptions),
 }
 
 pub async fn run(

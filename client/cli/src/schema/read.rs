@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, value_parser};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Format, Out, Shown, Table, or_dash};
+use logctl_common::output::{Format, OutputWriter, Printable, Table, or_dash};
 use logctl_common::terminal;
 use logd_schemas::escape_subject;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ use super::client::{RegistryClient, no_subject, subject_path};
 use super::file::Reference;
 
 #[derive(Debug, Args)]
-pub struct Show {
+pub struct ShowOptions {
     /// Subject, such as orders-value
     #[arg(required_unless_present = "id", value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
@@ -29,19 +29,19 @@ pub struct Show {
 }
 
 #[derive(Serialize)]
-struct Subject {
+struct SubjectRow {
     subject: String,
     deleted: bool,
 }
 
 #[derive(Serialize)]
-struct Subjects(Vec<Subject>);
+struct SubjectList(Vec<SubjectRow>);
 
 fn state(deleted: bool) -> String {
     if deleted { "deleted" } else { "active" }.to_owned()
 }
 
-impl Shown for Subjects {
+impl Printable for SubjectList {
     fn table(&self) -> String {
         let mut table = Table::new(&["SUBJECT", "STATE"]);
         for row in &self.0 {
@@ -75,20 +75,20 @@ pub async fn list(
     if all.is_empty() {
         context
             .out
-            .note(&context.access.or_hidden("no subjects were found"));
+            .note(&context.access.with_acl_reminder("no subjects were found"));
     }
-    let rows = all.into_iter().map(|subject| Subject {
+    let rows = all.into_iter().map(|subject| SubjectRow {
         deleted: active
             .as_ref()
             .is_some_and(|active| !active.contains(&subject)),
         subject,
     });
-    context.out.show(&Subjects(rows.collect()))?;
+    context.out.show(&SubjectList(rows.collect()))?;
     Ok(Exit::Done)
 }
 
 #[derive(Deserialize, Serialize)]
-struct Document {
+struct SchemaDocument {
     subject: Option<String>,
     version: Option<u32>,
     id: Option<u32>,
@@ -98,7 +98,7 @@ struct Document {
     schema: String,
 }
 
-impl Document {
+impl SchemaDocument {
     async fn fetch(client: &RegistryClient, path: &str) -> Result<Self, Failure> {
         let mut document: Self = client.get(path).await?.json()?;
         document
@@ -113,7 +113,7 @@ impl Document {
     }
 }
 
-impl Shown for Document {
+impl Printable for SchemaDocument {
     /// Only the text, so that it can be saved as a file.
     fn table(&self) -> String {
         let text = self
@@ -138,12 +138,16 @@ fn version_path(subject: &str, version: Option<u32>) -> String {
     }
 }
 
-pub async fn show(out: Out, client: &RegistryClient, options: Show) -> Result<Exit, Failure> {
+pub async fn show(
+    out: OutputWriter,
+    client: &RegistryClient,
+    options: ShowOptions,
+) -> Result<Exit, Failure> {
     let path = match options.id {
         Some(id) => format!("/schemas/ids/{id}"),
         None => version_path(&options.subject.unwrap_or_default(), options.version),
     };
-    let mut document = Document::fetch(client, &path).await?;
+    let mut document = SchemaDocument::fetch(client, &path).await?;
     document.id = options.id.or(document.id);
     out.show(&document)?;
     if out.format == Format::Table {
@@ -163,19 +167,19 @@ pub async fn show(out: Out, client: &RegistryClient, options: Show) -> Result<Ex
 }
 
 #[derive(Serialize)]
-struct Version {
+struct VersionRow {
     #[serde(flatten)]
-    document: Document,
+    document: SchemaDocument,
     deleted: bool,
 }
 
 #[derive(Serialize)]
-struct Versions(Vec<Version>);
+struct VersionList(Vec<VersionRow>);
 
-impl Shown for Versions {
+impl Printable for VersionList {
     fn table(&self) -> String {
         let mut table = Table::new(&[">VERSION", ">ID", "TYPE", "STATE", "REFERENCES"]);
-        for Version { document, deleted } in &self.0 {
+        for VersionRow { document, deleted } in &self.0 {
             table.row([
                 or_dash(document.version),
                 or_dash(document.id),
@@ -189,7 +193,7 @@ impl Shown for Versions {
 }
 
 pub async fn versions(
-    out: Out,
+    out: OutputWriter,
     client: &RegistryClient,
     subject: &str,
     deleted: bool,
@@ -204,11 +208,11 @@ pub async fn versions(
     };
     let mut rows = Vec::new();
     for version in all {
-        rows.push(Version {
-            document: Document::fetch(client, &version_path(subject, Some(version))).await?,
+        rows.push(VersionRow {
+            document: SchemaDocument::fetch(client, &version_path(subject, Some(version))).await?,
             deleted: !active.contains(&version),
         });
     }
-    out.show(&Versions(rows))?;
+    out.show(&VersionList(rows))?;
     Ok(Exit::Done)
 }

@@ -2,16 +2,16 @@
 
 use clap::{Args, value_parser};
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Out, Shown, Table, escaped, or_dash};
+use logctl_common::output::{OutputWriter, Printable, Table, escaped, or_dash};
 use serde::{Deserialize, Serialize};
 
 use super::client::{RegistryClient, subject_path};
-use super::file::Proposal;
+use super::file::SchemaOptions;
 
 #[derive(Debug, Args)]
-pub struct Register {
+pub struct RegisterOptions {
     #[command(flatten)]
-    proposal: Proposal,
+    proposal: SchemaOptions,
     /// Store the normalized form of the schema
     #[arg(long)]
     normalize: bool,
@@ -32,7 +32,7 @@ struct RegisteredVersion {
     id: u32,
 }
 
-impl Shown for RegisteredVersion {
+impl Printable for RegisteredVersion {
     fn table(&self) -> String {
         let mut table = Table::new(&["SUBJECT", ">VERSION", ">ID"]);
         table.row([
@@ -45,9 +45,9 @@ impl Shown for RegisteredVersion {
 }
 
 pub async fn register(
-    out: Out,
+    out: OutputWriter,
     client: &RegistryClient,
-    options: Register,
+    options: RegisterOptions,
 ) -> Result<Exit, Failure> {
     let mut body = options.proposal.body()?;
     for (field, value) in [("id", options.id), ("version", options.version)] {
@@ -77,7 +77,7 @@ pub async fn register(
 }
 
 #[derive(Deserialize, Serialize)]
-struct Verdict {
+struct CompatibilityResult {
     #[serde(rename(deserialize = "is_compatible"))]
     compatible: bool,
     #[serde(default)]
@@ -87,9 +87,9 @@ struct Verdict {
     new_subject: bool,
 }
 
-impl Shown for Verdict {
+impl Printable for CompatibilityResult {
     fn table(&self) -> String {
-        let verdict = if self.compatible {
+        let result = if self.compatible {
             "compatible"
         } else {
             "incompatible"
@@ -98,25 +98,29 @@ impl Shown for Verdict {
             .messages
             .iter()
             .map(|reason| format!("  {}\n", escaped(reason)));
-        format!("{verdict}\n{}", String::from_iter(reasons))
+        format!("{result}\n{}", String::from_iter(reasons))
     }
 }
 
-pub async fn check(out: Out, client: &RegistryClient, proposal: Proposal) -> Result<Exit, Failure> {
+pub async fn check(
+    out: OutputWriter,
+    client: &RegistryClient,
+    proposal: SchemaOptions,
+) -> Result<Exit, Failure> {
     let (body, subject) = (proposal.body()?.to_string(), &proposal.subject);
     let path = format!(
         "/compatibility{}/versions?verbose=true",
         subject_path(subject)
     );
-    let mut verdict: Verdict = client.send("POST", &path, &body).await?.json()?;
-    verdict.new_subject = client.versions(subject, false).await?.is_empty();
-    out.show(&verdict)?;
-    if verdict.new_subject {
+    let mut result: CompatibilityResult = client.send("POST", &path, &body).await?.json()?;
+    result.new_subject = client.versions(subject, false).await?.is_empty();
+    out.show(&result)?;
+    if result.new_subject {
         out.warn(&format!(
             "the registry has no subject {subject:?}, so there was nothing to compare with"
         ));
     }
-    Ok(if verdict.compatible {
+    Ok(if result.compatible {
         Exit::Done
     } else {
         Exit::CheckFailed

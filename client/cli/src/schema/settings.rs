@@ -3,7 +3,7 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Out, Shown, Table, or_dash};
+use logctl_common::output::{OutputWriter, Printable, Table, or_dash};
 use logd_schemas::escape_subject;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ struct Scope {
 }
 
 #[derive(Debug, Args)]
-pub struct Compatibility {
+pub struct CompatibilityOptions {
     /// The new level
     #[arg(long, value_name = "LEVEL", ignore_case = true, value_parser = LEVELS)]
     set: Option<String>,
@@ -42,7 +42,7 @@ pub struct Compatibility {
 }
 
 #[derive(Debug, Args)]
-pub struct Mode {
+pub struct ModeOptions {
     /// The new mode
     #[arg(long, value_name = "MODE", ignore_case = true, value_parser = ["READWRITE", "READONLY", "IMPORT"])]
     set: Option<String>,
@@ -62,15 +62,15 @@ struct SettingNames {
     header: &'static str,
 }
 
-pub struct Request {
+pub struct SettingRequest {
     setting: SettingNames,
     scope: Scope,
     set: Option<String>,
     force: bool,
 }
 
-impl From<Compatibility> for Request {
-    fn from(Compatibility { set, scope }: Compatibility) -> Self {
+impl From<CompatibilityOptions> for SettingRequest {
+    fn from(CompatibilityOptions { set, scope }: CompatibilityOptions) -> Self {
         let setting = SettingNames {
             path: "/config",
             name: "compatibility",
@@ -86,8 +86,8 @@ impl From<Compatibility> for Request {
     }
 }
 
-impl From<Mode> for Request {
-    fn from(Mode { set, force, scope }: Mode) -> Self {
+impl From<ModeOptions> for SettingRequest {
+    fn from(ModeOptions { set, force, scope }: ModeOptions) -> Self {
         let setting = SettingNames {
             path: "/mode",
             name: "mode",
@@ -103,21 +103,21 @@ impl From<Mode> for Request {
     }
 }
 
-struct Effective {
+struct EffectiveSetting {
     setting: SettingNames,
     subject: Option<String>,
     value: String,
     source: &'static str,
 }
 
-impl Serialize for Effective {
+impl Serialize for EffectiveSetting {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         json!({"subject": self.subject, (self.setting.name): self.value, "source": self.source})
             .serialize(serializer)
     }
 }
 
-impl Shown for Effective {
+impl Printable for EffectiveSetting {
     fn table(&self) -> String {
         let mut table = Table::new(&["SUBJECT", self.setting.header, "SOURCE"]);
         table.row([
@@ -129,8 +129,12 @@ impl Shown for Effective {
     }
 }
 
-pub async fn run(out: Out, client: &RegistryClient, request: Request) -> Result<Exit, Failure> {
-    let Request {
+pub async fn run(
+    out: OutputWriter,
+    client: &RegistryClient,
+    request: SettingRequest,
+) -> Result<Exit, Failure> {
+    let SettingRequest {
         setting,
         scope: Scope { subject, unset },
         set,
@@ -169,7 +173,7 @@ pub async fn run(out: Out, client: &RegistryClient, request: Request) -> Result<
     };
     let value = reply.json::<Value>()?[field].as_str().map(str::to_owned);
     let value = value.ok_or_else(|| reply.unexpected())?;
-    out.show(&Effective {
+    out.show(&EffectiveSetting {
         setting,
         subject,
         value,

@@ -2,13 +2,13 @@
 
 use indicatif::HumanBytes;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Out, Shown, Table};
+use logctl_common::output::{OutputWriter, Printable, Table};
 use serde::{Deserialize, Serialize};
 
 use super::client::RegistryClient;
 
 #[derive(Deserialize, Serialize)]
-struct Status {
+struct RegistryStatus {
     subjects: u64,
     versions: u64,
     versions_max: u64,
@@ -30,7 +30,7 @@ struct IdRange {
     last: u64,
 }
 
-impl Shown for Status {
+impl Printable for RegistryStatus {
     fn table(&self) -> String {
         let mut table = Table::new(&[
             ">SUBJECTS",
@@ -56,8 +56,8 @@ impl Shown for Status {
     }
 }
 
-pub async fn run(out: Out, client: &RegistryClient) -> Result<Exit, Failure> {
-    let status: Status = client.get("/logd/status").await?.json()?;
+pub async fn run(out: OutputWriter, client: &RegistryClient) -> Result<Exit, Failure> {
+    let status: RegistryStatus = client.get("/logd/status").await?.json()?;
     out.show(&status)?;
     for IdRange { first, last } in status.skipped_ids {
         out.warn(&format!(

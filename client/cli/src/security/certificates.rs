@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::expiry::{date, days_left};
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct CertificateRow {
     node: i32,
     /// Empty for the files of `[tls]`.
     listener: String,
@@ -28,9 +28,9 @@ struct Row {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct Rows(Vec<Row>);
+struct CertificateList(Vec<CertificateRow>);
 
-impl Shown for Rows {
+impl Printable for CertificateList {
     fn table(&self) -> String {
         let mut table = Table::new(&[
             ">NODE",
@@ -121,8 +121,8 @@ pub(super) fn revocation_differences(
     differences
 }
 
-fn rows(node: i32, set: &api::CertificateSet, with_clients: bool) -> Vec<Row> {
-    let row = |role, certificate: &api::Certificate| Row {
+fn rows(node: i32, set: &api::CertificateSet, with_clients: bool) -> Vec<CertificateRow> {
+    let row = |role, certificate: &api::Certificate| CertificateRow {
         node,
         listener: set.listener.clone(),
         role,
@@ -131,7 +131,7 @@ fn rows(node: i32, set: &api::CertificateSet, with_clients: bool) -> Vec<Row> {
         issuer_key_id: certificate.issuer_key_id.clone(),
         valid_until_ms: Some(certificate.not_after_ms),
     };
-    let lists = set.revocation_lists.iter().map(|list| Row {
+    let lists = set.revocation_lists.iter().map(|list| CertificateRow {
         subject: list.issuer.clone(),
         issuer_key_id: list.issuer_key_id.clone(),
         valid_until_ms: list.next_update_ms,
@@ -186,7 +186,7 @@ pub(super) fn run(
             }
         }
     }
-    context.out.show(&Rows(all))?;
+    context.out.show(&CertificateList(all))?;
     for problem in &problems {
         context.out.warn(problem);
     }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_client_core::Tls;
 use logd_client_core::error::{RequestError, TlsError};
 use logd_proto::rpc::admin as api;
@@ -21,10 +21,10 @@ use crate::expiry::days_left;
 
 /// A certificate with fewer days left should be renewed. The brokers' alert uses the same
 /// threshold.
-const SOON_DAYS: i64 = 30;
+const EXPIRY_WARNING_DAYS: i64 = 30;
 
 #[derive(Debug, Serialize)]
-struct Port {
+struct PortReport {
     node: i32,
     /// A listener's name, `rpc` or `admin`.
     port: String,
@@ -37,15 +37,15 @@ struct Port {
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
+struct SecurityReport {
     closed: bool,
-    ports: Vec<Port>,
+    ports: Vec<PortReport>,
     /// The brokers that did not respond.
     silent: Vec<i32>,
 }
 
-impl Shown for Report {
-    fn alarm(&self) -> Option<&'static str> {
+impl Printable for SecurityReport {
+    fn highlighted_word(&self) -> Option<&'static str> {
         Some("bad")
     }
 
@@ -76,38 +76,42 @@ impl Shown for Report {
 }
 
 /// The problems that follow from the broker's own report of a port.
-fn open(port: &api::Port, acls: &str) -> Vec<String> {
-    let mut wrong = Vec::new();
+fn reported_problems(port: &api::Port, acls: &str) -> Vec<String> {
+    let mut problems = Vec::new();
     // Prometheus and health probes use plain HTTP, and the admin port's pages have their own access
     // control.
     if port.kind != "admin" {
         match port.tls.as_str() {
             "on" => {}
-            "optional" => wrong.push("plaintext connections are also accepted".to_owned()),
-            _ => wrong.push("traffic is not encrypted".to_owned()),
+            "optional" => problems.push("plaintext connections are also accepted".to_owned()),
+            _ => problems.push("traffic is not encrypted".to_owned()),
         }
     }
     if !port.closed {
-        wrong.push("authentication is not required".to_owned());
+        problems.push("authentication is not required".to_owned());
     }
     if matches!(
         port.kind.as_str(),
         "kafka" | "zookeeper" | "s3" | "schema_registry"
     ) && acls != "on"
     {
-        wrong.push("ACLs are not enforced (auth.acls)".to_owned());
+        problems.push("ACLs are not enforced (auth.acls)".to_owned());
     }
-    wrong
+    problems
 }
 
 /// Whether the address is a loopback address, which other machines cannot reach.
-fn is_local(address: &str) -> bool {
+fn is_loopback(address: &str) -> bool {
     let parsed = address.parse::<SocketAddr>();
     parsed.is_ok_and(|address| address.ip().is_loopback())
 }
 
 /// Connects to the port, and returns the days until its certificate or a CA in its chain expires.
-async fn shown(context: &Context, tls: &Tls, port: &api::Port) -> Result<i64, String> {
+async fn certificate_days_left(
+    context: &Context,
+    tls: &Tls,
+    port: &api::Port,
+) -> Result<i64, String> {
     let stream = tls
         .connect(&port.address, probe::protocol(port), context.timeout())
         .await;
@@ -142,7 +146,7 @@ async fn is_issued_by(context: &Context, authorities: &Tls, port: &api::Port) ->
 
 pub(super) async fn run(
     context: &Context,
-    told: api::DescribeSecurityResponse,
+    response: api::DescribeSecurityResponse,
     listener_ca: Option<&Path>,
 ) -> Result<Exit, Failure> {
     let listener_ca = listener_ca.map(|path| Tls::read(path)?.without_certificate());
@@ -154,7 +158,7 @@ pub(super) async fn run(
     let anonymous =
         anonymous.map_err(|error| Failure::usage(format!("invalid TLS configuration: {error}")))?;
     let mut ports = Vec::new();
-    for broker in &told.brokers {
+    for broker in &response.brokers {
         let enforcement = broker.enforcement.clone().unwrap_or_default();
         for setting in &enforcement.ineffective_settings {
             context
@@ -170,61 +174,62 @@ pub(super) async fn run(
                 .closed_ports
                 .iter()
                 .find(|closed| closed.port == name);
-            let mut wrong = match closure {
+            let mut problems = match closure {
                 Some(closed) => vec![format!("it refuses every client: {}", closed.reason)],
-                None => open(&port, &broker.acls),
+                None => reported_problems(&port, &broker.acls),
             };
             if port.kind == "rpc" {
-                wrong.extend(revocation_differences(broker, &told.brokers));
+                problems.extend(revocation_differences(broker, &response.brokers));
             }
             let sets = broker.certificates.iter().flat_map(|all| &all.sets);
             let own_sets = sets.filter(|set| match set.listener.as_str() {
                 "" => port.kind == "rpc",
                 listener => port.kind == "kafka" && port.name == listener,
             });
-            wrong.extend(own_sets.flat_map(certificate_problems));
-            let reached = closure.is_none() && (port.kind != "admin" || !is_local(&port.address));
+            problems.extend(own_sets.flat_map(certificate_problems));
+            let reached =
+                closure.is_none() && (port.kind != "admin" || !is_loopback(&port.address));
             let (tls, anonymous) = match &listener_ca {
                 Some(own) if is_issued_by(context, own, &port).await => (Some(own), Some(own)),
                 _ => (tls, anonymous.as_ref()),
             };
             let mut left = None;
             if let Some(tls) = tls.filter(|_| port.tls != "off" && reached) {
-                match shown(context, tls, &port).await {
-                    Ok(days) if days < SOON_DAYS => {
-                        wrong.push("its certificate expires soon, or that of its CA".to_owned());
+                match certificate_days_left(context, tls, &port).await {
+                    Ok(days) if days < EXPIRY_WARNING_DAYS => {
+                        problems.push("its certificate expires soon, or that of its CA".to_owned());
                         left = Some(days);
                     }
                     Ok(days) => left = Some(days),
-                    Err(why) => wrong.push(why),
+                    Err(why) => problems.push(why),
                 }
             }
             if reached {
                 match probe::violations(&port, anonymous, context.timeout()).await {
-                    Ok(violations) => wrong.extend(violations),
+                    Ok(violations) => problems.extend(violations),
                     // Firewalls often admit only monitoring to the admin port.
                     Err(error) if port.kind == "admin" => {
                         context
                             .out
                             .note(&format!("{} was not probed: {error}", port.address));
                     }
-                    Err(error) => wrong.push(format!("it could not be probed: {error}")),
+                    Err(error) => problems.push(format!("it could not be probed: {error}")),
                 }
             }
-            ports.push(Port {
+            ports.push(PortReport {
                 node: broker.node_id,
                 port: name,
                 address: port.address,
                 tls: port.tls,
                 days_left: left,
-                wrong,
+                wrong: problems,
             });
         }
     }
-    let report = Report {
-        closed: told.silent.is_empty() && ports.iter().all(|port| port.wrong.is_empty()),
+    let report = SecurityReport {
+        closed: response.silent.is_empty() && ports.iter().all(|port| port.wrong.is_empty()),
         ports,
-        silent: told.silent,
+        silent: response.silent,
     };
     context.out.show(&report)?;
     if tls.is_none() {
@@ -252,13 +257,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_open_is_said_and_health_may_be_plain() {
-        assert!(open(&port("kafka", "on", true), "on").is_empty());
-        assert!(open(&port("admin", "off", true), "off").is_empty());
-        assert_eq!(open(&port("kafka", "optional", false), "log").len(), 3);
-        assert_eq!(open(&port("zookeeper", "on", true), "off").len(), 1);
-        assert_eq!(open(&port("s3", "on", true), "off").len(), 1);
-        assert_eq!(open(&port("schema_registry", "on", true), "off").len(), 1);
-        assert_eq!(open(&port("rpc", "off", false), "off").len(), 2);
+    fn unsecured_ports_are_reported_and_the_admin_port_may_be_plaintext() {
+        assert!(reported_problems(&port("kafka", "on", true), "on").is_empty());
+        assert!(reported_problems(&port("admin", "off", true), "off").is_empty());
+        assert_eq!(
+            reported_problems(&port("kafka", "optional", false), "log").len(),
+            3
+        );
+        assert_eq!(
+            reported_problems(&port("zookeeper", "on", true), "off").len(),
+            1
+        );
+        assert_eq!(reported_problems(&port("s3", "on", true), "off").len(), 1);
+        assert_eq!(
+            reported_problems(&port("schema_registry", "on", true), "off").len(),
+            1
+        );
+        assert_eq!(
+            reported_problems(&port("rpc", "off", false), "off").len(),
+            2
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, joined};
+use logctl_common::output::{Printable, Table, joined};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
@@ -13,7 +13,7 @@ use super::ago;
 const ANONYMOUS: &str = "User:ANONYMOUS";
 
 #[derive(Debug, Serialize)]
-struct Program {
+struct ClientRow {
     principal: String,
     client_id: String,
     address: String,
@@ -26,9 +26,9 @@ struct Program {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct Programs(Vec<Program>);
+struct ClientList(Vec<ClientRow>);
 
-impl Shown for Programs {
+impl Printable for ClientList {
     fn table(&self) -> String {
         let mut table = Table::new(&[
             "CLIENT ID",
@@ -39,15 +39,15 @@ impl Shown for Programs {
             ">CONNECTIONS",
             "LAST SEEN",
         ]);
-        for program in &self.0 {
+        for client in &self.0 {
             table.row([
-                program.client_id.clone(),
-                program.address.clone(),
-                program.principal.clone(),
-                if program.tls { "yes" } else { "no" }.to_owned(),
-                joined(&program.nodes),
-                program.connections.to_string(),
-                ago(program.seconds_ago),
+                client.client_id.clone(),
+                client.address.clone(),
+                client.principal.clone(),
+                if client.tls { "yes" } else { "no" }.to_owned(),
+                joined(&client.nodes),
+                client.connections.to_string(),
+                ago(client.seconds_ago),
             ]);
         }
         table.render()
@@ -55,33 +55,33 @@ impl Shown for Programs {
 }
 
 /// Returns one row per client, merged across brokers and listeners.
-fn programs(told: api::DescribeSecurityResponse, all: bool) -> Vec<Program> {
-    let mut found: BTreeMap<_, Program> = BTreeMap::new();
-    for broker in told.brokers {
-        for visitor in broker.visitors {
-            if !all && visitor.encrypted && visitor.principal != ANONYMOUS {
+fn client_rows(response: api::DescribeSecurityResponse, all: bool) -> Vec<ClientRow> {
+    let mut found: BTreeMap<_, ClientRow> = BTreeMap::new();
+    for broker in response.brokers {
+        for client in broker.visitors {
+            if !all && client.encrypted && client.principal != ANONYMOUS {
                 continue;
             }
             let key = (
-                visitor.client_id.clone(),
-                visitor.address.clone(),
-                visitor.principal.clone(),
-                visitor.encrypted,
+                client.client_id.clone(),
+                client.address.clone(),
+                client.principal.clone(),
+                client.encrypted,
             );
-            let program = found.entry(key).or_insert_with(|| Program {
-                principal: visitor.principal,
-                client_id: visitor.client_id,
-                address: visitor.address,
-                tls: visitor.encrypted,
+            let row = found.entry(key).or_insert_with(|| ClientRow {
+                principal: client.principal,
+                client_id: client.client_id,
+                address: client.address,
+                tls: client.encrypted,
                 nodes: Vec::new(),
                 connections: 0,
                 seconds_ago: u64::MAX,
             });
-            if !program.nodes.contains(&broker.node_id) {
-                program.nodes.push(broker.node_id);
+            if !row.nodes.contains(&broker.node_id) {
+                row.nodes.push(broker.node_id);
             }
-            program.connections += visitor.connections;
-            program.seconds_ago = program.seconds_ago.min(visitor.seconds_ago);
+            row.connections += client.connections;
+            row.seconds_ago = row.seconds_ago.min(client.seconds_ago);
         }
     }
     found.into_values().collect()
@@ -89,12 +89,12 @@ fn programs(told: api::DescribeSecurityResponse, all: bool) -> Vec<Program> {
 
 pub(super) fn run(
     context: &Context,
-    told: api::DescribeSecurityResponse,
+    response: api::DescribeSecurityResponse,
     all: bool,
 ) -> Result<Exit, Failure> {
-    let programs = Programs(programs(told, all));
-    context.out.show(&programs)?;
-    if programs.0.is_empty() && !all {
+    let clients = ClientList(client_rows(response, all));
+    context.out.show(&clients)?;
+    if clients.0.is_empty() && !all {
         context
             .out
             .note("all recent clients use TLS and authenticate");
@@ -107,8 +107,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_one_line_and_who_has_moved_is_left_out() {
-        let visitor = |client_id: &str, principal: &str, encrypted, seconds_ago| api::Visitor {
+    fn a_client_is_one_row_and_secured_clients_are_omitted() {
+        let client = |client_id: &str, principal: &str, encrypted, seconds_ago| api::Visitor {
             principal: principal.into(),
             client_id: client_id.into(),
             address: "10.0.0.7".into(),
@@ -120,22 +120,22 @@ mod tests {
         let broker = |node_id, seconds_ago| api::BrokerSecurity {
             node_id,
             visitors: vec![
-                visitor("old", ANONYMOUS, false, seconds_ago),
-                visitor("half", "User:ann", false, 0),
-                visitor("new", "User:ann", true, 0),
+                client("old", ANONYMOUS, false, seconds_ago),
+                client("half", "User:ann", false, 0),
+                client("new", "User:ann", true, 0),
             ],
             ..api::BrokerSecurity::default()
         };
-        let told = || api::DescribeSecurityResponse {
+        let response = || api::DescribeSecurityResponse {
             brokers: vec![broker(1, 70), broker(2, 5)],
             silent: vec![],
         };
-        let shown = programs(told(), false);
+        let shown = client_rows(response(), false);
         let names: Vec<&str> = shown.iter().map(|p| p.client_id.as_str()).collect();
         assert_eq!(names, ["half", "old"]);
         let old = &shown[1];
         assert_eq!((old.connections, old.seconds_ago), (2, 5));
         assert_eq!(old.nodes, [1, 2]);
-        assert_eq!(programs(told(), true).len(), 3);
+        assert_eq!(client_rows(response(), true).len(), 3);
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_client_core::{Operation, ResourceKind};
 use logd_client_tools::display::shell_word;
 use logd_proto::rpc::admin as api;
@@ -19,7 +19,7 @@ use crate::acl::{BUCKET_PREFIX, SUBJECT_PREFIX, TREE_PREFIX};
 use crate::object::location;
 
 #[derive(Debug, Serialize)]
-struct Denied {
+struct DenialRow {
     principal: String,
     operation: String,
     resource: String,
@@ -34,14 +34,14 @@ struct Denied {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<Denied>);
+struct DenialList(Vec<DenialRow>);
 
-impl Shown for List {
+impl Printable for DenialList {
     fn table(&self) -> String {
         let mut table = Table::new(&["COUNT", "LAST", "TO ALLOW IT"]);
         for denied in &self.0 {
             let unnamed = || {
-                let Denied {
+                let DenialRow {
                     principal,
                     operation,
                     resource,
@@ -60,7 +60,7 @@ impl Shown for List {
     }
 }
 
-fn command(
+fn allow_command(
     principal: &str,
     operation: Operation,
     kind: ResourceKind,
@@ -108,9 +108,13 @@ fn command(
 
 /// Returns one row per principal, resource and operation, merged across brokers, with the most
 /// frequent first.
-fn list(told: api::DescribeSecurityResponse) -> Vec<Denied> {
-    let mut found: BTreeMap<_, Denied> = BTreeMap::new();
-    for denial in told.brokers.into_iter().flat_map(|broker| broker.denials) {
+fn list(response: api::DescribeSecurityResponse) -> Vec<DenialRow> {
+    let mut found: BTreeMap<_, DenialRow> = BTreeMap::new();
+    for denial in response
+        .brokers
+        .into_iter()
+        .flat_map(|broker| broker.denials)
+    {
         let operation = Operation::ALL.iter().copied();
         let operation = operation.clone().find(|o| *o as i32 == denial.operation);
         let kind = ResourceKind::ALL.iter().copied();
@@ -121,10 +125,10 @@ fn list(told: api::DescribeSecurityResponse) -> Vec<Denied> {
             denial.resource.clone(),
             denial.operation,
         );
-        let known = found.entry(key).or_insert_with(|| Denied {
+        let known = found.entry(key).or_insert_with(|| DenialRow {
             allow: operation
                 .zip(kind)
-                .and_then(|(o, k)| command(&denial.principal, o, k, &denial.resource)),
+                .and_then(|(o, k)| allow_command(&denial.principal, o, k, &denial.resource)),
             principal: denial.principal,
             operation: or_dash(operation.map(Operation::name)),
             resource: or_dash(kind.map(ResourceKind::name)),
@@ -139,14 +143,17 @@ fn list(told: api::DescribeSecurityResponse) -> Vec<Denied> {
             known.address = denial.address;
         }
     }
-    let mut all: Vec<Denied> = found.into_values().collect();
+    let mut all: Vec<DenialRow> = found.into_values().collect();
     all.sort_by_key(|denied| Reverse(denied.times));
     all
 }
 
-pub(super) fn run(context: &Context, told: api::DescribeSecurityResponse) -> Result<Exit, Failure> {
-    let off = told.brokers.iter().any(|broker| broker.acls == "off");
-    let list = List(list(told));
+pub(super) fn run(
+    context: &Context,
+    response: api::DescribeSecurityResponse,
+) -> Result<Exit, Failure> {
+    let off = response.brokers.iter().any(|broker| broker.acls == "off");
+    let list = DenialList(list(response));
     context.out.show(&list)?;
     if off {
         context.out.note(
@@ -194,11 +201,11 @@ mod tests {
             denials: denials.clone(),
             ..api::BrokerSecurity::default()
         };
-        let told = api::DescribeSecurityResponse {
+        let response = api::DescribeSecurityResponse {
             brokers: vec![broker(), broker()],
             silent: vec![],
         };
-        let list = list(told);
+        let list = list(response);
         assert!(list.iter().all(|denied| denied.times == 4));
         let commands: Vec<_> = list.iter().map(|denied| denied.allow.as_deref()).collect();
         assert_eq!(

@@ -18,7 +18,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logd_proto::rpc::admin as api;
 
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 
 pub use certificates::certificate_problems;
 pub use logd_client_tools::display::shell_word as shell_quoted;
@@ -48,28 +48,32 @@ pub enum Action {
 }
 
 /// Fetches the security reports of all brokers through any one of them.
-pub async fn describe(operator: &mut Operator) -> Result<api::DescribeSecurityResponse, Failure> {
+pub async fn describe(
+    operator: &mut OperatorClient,
+) -> Result<api::DescribeSecurityResponse, Failure> {
     let request = api::DescribeSecurityRequest::default();
     Ok(operator
-        .ask("security", |mut client| async move {
+        .call_admin("security", |mut client| async move {
             client.describe_security(request).await
         })
         .await?)
 }
 
-pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let told = describe(&mut Operator::new(context, rpc)).await?;
-    if !told.silent.is_empty() {
-        let silent = logctl_common::output::joined(&told.silent);
+pub async fn run(context: &Context, rpc: RpcOptions, action: Action) -> Result<Exit, Failure> {
+    let response = describe(&mut OperatorClient::new(context, rpc)).await?;
+    if !response.silent.is_empty() {
+        let unresponsive = logctl_common::output::joined(&response.silent);
         context
             .out
-            .note(&format!("no answer from brokers {silent}"));
+            .note(&format!("no answer from brokers {unresponsive}"));
     }
     match action {
-        Action::Check { listener_ca } => check::run(context, told, listener_ca.as_deref()).await,
-        Action::Certificates { clients } => certificates::run(context, &told, clients),
-        Action::Clients { all } => clients::run(context, told, all),
-        Action::Denied => denied::run(context, told),
+        Action::Check { listener_ca } => {
+            check::run(context, response, listener_ca.as_deref()).await
+        }
+        Action::Certificates { clients } => certificates::run(context, &response, clients),
+        Action::Clients { all } => clients::run(context, response, all),
+        Action::Denied => denied::run(context, response),
     }
 }
 
@@ -86,7 +90,7 @@ fn ago(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_time_is_told_in_its_largest_unit() {
+    fn an_age_is_shown_in_its_largest_unit() {
         let shown = [0, 59, 60, 7_300, 200_000].map(super::ago);
         assert_eq!(shown, ["now", "59s ago", "1m ago", "2h ago", "2d ago"]);
     }

@@ -137,7 +137,7 @@ impl Probe {
             match tls.connect(&port.address, protocol(port), timeout).await {
                 Ok(stream) => Ok(self.exchange(stream).await),
                 Err(RequestError::Tls {
-                    source: TlsError::Refused(_) | TlsError::HungUp | TlsError::NotSpoken,
+                    source: TlsError::Refused(_) | TlsError::ConnectionClosed | TlsError::NotTls,
                     ..
                 }) => Ok(false),
                 Err(error) => Err(io::Error::other(error)),

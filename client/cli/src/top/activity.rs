@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use logctl_common::output::{LAYOUT, Layout, Table, or_dash};
 use logd_client_core::{Admin, OffsetAt};
-use logd_client_tools::inspect::survey::{self, GroupSurvey};
+use logd_client_tools::inspect::survey::{self, GroupOverview};
 use serde::Serialize;
 
 /// Rows per table. With three brokers, the display fits 24 lines.
@@ -17,29 +17,29 @@ type EndOffsets = HashMap<(String, i32), Option<i64>>;
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Activity {
-    pub topics: Vec<Topic>,
-    groups: Vec<Group>,
+    pub topics: Vec<TopicActivity>,
+    groups: Vec<GroupActivity>,
     /// Why topics or groups are missing.
     pub incomplete: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Topic {
+pub(super) struct TopicActivity {
     topic: String,
     partitions: usize,
     records_per_second: Option<u64>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Group {
+struct GroupActivity {
     group: String,
     state: String,
     members: Option<usize>,
     lag: Option<i64>,
 }
 
-impl Group {
-    fn new(group: GroupSurvey, ends: &EndOffsets) -> Group {
+impl GroupActivity {
+    fn new(group: GroupOverview, ends: &EndOffsets) -> GroupActivity {
         // The broker omits the offsets of a topic that this user may not describe, but the members' assignments name it.
         let members = group.details.iter().flat_map(|details| &details.members);
         let has_hidden_topic = members
@@ -57,7 +57,7 @@ impl Group {
             });
             lags.sum::<Option<i64>>()
         });
-        Group {
+        GroupActivity {
             group: group.listing.id,
             state: group.listing.state,
             members: group.details.ok().map(|details| details.members.len()),
@@ -92,18 +92,21 @@ impl Sampler {
             .into_iter()
             .map(|(key, end)| (key, end.ok().flatten()))
             .collect();
-        let topics = topics.into_iter().filter(|t| !t.internal).map(|t| Topic {
-            records_per_second: self.rate(&t.name, t.partitions.len(), now, &ends),
-            partitions: t.partitions.len(),
-            topic: t.name,
-        });
+        let topics = topics
+            .into_iter()
+            .filter(|t| !t.internal)
+            .map(|t| TopicActivity {
+                records_per_second: self.rate(&t.name, t.partitions.len(), now, &ends),
+                partitions: t.partitions.len(),
+                topic: t.name,
+            });
         let mut topics: Vec<_> = topics.collect();
         topics.sort_by_cached_key(|t| (Reverse(t.records_per_second), t.topic.clone()));
         let incomplete = groups.failures.first().map(|(_, error)| error.to_string());
         let mut groups: Vec<_> = groups
             .items
             .into_iter()
-            .map(|g| Group::new(g, &ends))
+            .map(|g| GroupActivity::new(g, &ends))
             .collect();
         groups.sort_by_cached_key(|g| (Reverse(g.lag), g.group.clone()));
         self.0 = Some((now, ends));

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use clap::Args;
 use logctl_common::args;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
 use logctl_common::lookup;
-use logctl_common::output::{Shown, Table, count, or_dash};
-use logd_client_core::{Admin, TopicSetting};
+use logctl_common::output::{Printable, Table, count, or_dash};
+use logd_client_core::{Admin, TopicConfigEntry};
 use logd_client_tools::topics::loses_internal_records;
 use serde::Serialize;
 
-use super::create::Problem;
+use super::create::ErrorDetails;
 use super::{readable, replication};
-use crate::interrupt::{Interruptible, ends_all};
-use crate::operator::{Operator, Rpc};
+use crate::interrupt::{Interruptible, is_interruption};
+use crate::operator::{OperatorClient, RpcOptions};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -43,7 +43,7 @@ pub struct Options {
     #[arg(long, conflicts_with_all = ["config", "default", "dry_run"])]
     watch: bool,
     #[command(flatten)]
-    rpc: Rpc,
+    rpc: RpcOptions,
 }
 
 /// Brokers accept these settings of Kafka 3, but list them only for a topic that sets them.
@@ -58,7 +58,7 @@ type Changes = BTreeMap<String, Option<String>>;
 
 /// One setting of one topic.
 #[derive(Debug, Serialize)]
-struct Altered {
+struct SettingChange {
     topic: String,
     name: String,
     old: Option<String>,
@@ -66,14 +66,14 @@ struct Altered {
     new: Option<String>,
     /// `changed`, `valid` (after a dry run) or `failed`.
     status: &'static str,
-    error: Option<Problem>,
+    error: Option<ErrorDetails>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllAltered(Vec<Altered>);
+struct SettingChanges(Vec<SettingChange>);
 
-impl Shown for AllAltered {
+impl Printable for SettingChanges {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", "SETTING", "OLD", "NEW", "STATUS"]);
         for altered in &self.0 {
@@ -102,13 +102,13 @@ impl Shown for AllAltered {
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     if let Some(factor) = options.replication_factor {
-        let request = replication::Request {
+        let request = replication::FactorChangeRequest {
             topics: options.names,
             factor,
             dry_run: options.dry_run,
             watch: options.watch,
         };
-        return replication::run(context, Operator::new(context, options.rpc), request).await;
+        return replication::run(context, OperatorClient::new(context, options.rpc), request).await;
     }
     let changes = changes(&options)?;
     let mut interruptible = Interruptible::new();
@@ -118,31 +118,31 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         context.connect(),
     );
     let admin = connected.await?.admin();
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut all = Vec::new();
     let mut ended = None;
     for (number, name) in (1..).zip(&options.names) {
         let what = format!("settings of topic {name:?}");
-        let look = format!("logctl topic describe {name}");
+        let describe_command = format!("logctl topic describe {name}");
         let altered = alter(&admin, name, &changes, options.dry_run);
-        match interruptible.run(&what, &look, altered).await {
+        match interruptible.run(&what, &describe_command, altered).await {
             Ok(rows) => {
-                tally.done();
+                tally.record_success();
                 all.extend(rows);
             }
             Err(failure) => {
                 let failure = super::settings::with_unit_hint(failure, &options.config);
                 let exit = context.out.fail(&failure);
-                tally.failed(exit);
-                all.extend(changes.iter().map(|(setting, new)| Altered {
+                tally.record_failure(exit);
+                all.extend(changes.iter().map(|(setting, new)| SettingChange {
                     topic: name.clone(),
                     name: setting.clone(),
                     old: None,
                     new: new.clone(),
                     status: "failed",
-                    error: Problem::of(&failure),
+                    error: ErrorDetails::from_failure(&failure),
                 }));
-                if ends_all(&failure) {
+                if is_interruption(&failure) {
                     let left = options.names.len() - number;
                     if left > 0 {
                         context
@@ -155,7 +155,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             }
         }
     }
-    context.out.show(&AllAltered(all))?;
+    context.out.show(&SettingChanges(all))?;
     Ok(ended.unwrap_or(tally.exit()))
 }
 
@@ -178,9 +178,9 @@ async fn alter(
     topic: &str,
     changes: &Changes,
     dry_run: bool,
-) -> Result<Vec<Altered>, Failure> {
+) -> Result<Vec<SettingChange>, Failure> {
     let info = lookup::topic(admin, topic).await?;
-    let settings = admin.topic_settings(topic).await?;
+    let settings = admin.describe_topic_configs(topic).await?;
     let status = if dry_run { "valid" } else { "changed" };
     let rows = rows(topic, &settings, changes, status)?;
     let loses =
@@ -193,7 +193,7 @@ async fn alter(
             "an internal topic keeps cleanup.policy=compact; to save space, lower segment.bytes or min.cleanable.dirty.ratio",
         ));
     }
-    let altered = admin.alter_topic_settings(topic, changes, dry_run).await;
+    let altered = admin.alter_topic_configs(topic, changes, dry_run).await;
     altered?;
     Ok(rows)
 }
@@ -201,16 +201,16 @@ async fn alter(
 /// Builds a row with the old and new value of each setting. Fails if a setting does not exist.
 fn rows(
     topic: &str,
-    settings: &[TopicSetting],
+    settings: &[TopicConfigEntry],
     changes: &Changes,
     status: &'static str,
-) -> Result<Vec<Altered>, Failure> {
+) -> Result<Vec<SettingChange>, Failure> {
     let row = |(name, new): (&String, &Option<String>)| {
         let now = settings.iter().find(|setting| setting.name == *name);
         if now.is_none() && !UNLISTED_SETTINGS.contains(&name.as_str()) {
-            return Err(no_such(name, settings));
+            return Err(unknown_setting(name, settings));
         }
-        Ok(Altered {
+        Ok(SettingChange {
             topic: topic.to_owned(),
             name: name.clone(),
             old: now.and_then(|now| now.value.clone()),
@@ -222,28 +222,28 @@ fn rows(
     changes.iter().map(row).collect()
 }
 
-fn no_such(name: &str, settings: &[TopicSetting]) -> Failure {
+fn unknown_setting(name: &str, settings: &[TopicConfigEntry]) -> Failure {
     let failure = Failure::not_found(format!("topics have no setting {name:?}"));
     let known = settings.iter().map(|setting| setting.name.as_str());
     failure.hint(match lookup::most_similar(name, known) {
-        Some(meant) => format!("did you mean {meant}?"),
+        Some(suggestion) => format!("did you mean {suggestion}?"),
         None => "list all configs with `logctl topic describe NAME --configs`".to_owned(),
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use logd_client_core::SettingSource;
+    use logd_client_core::ConfigSource;
 
     use super::*;
 
-    fn retention() -> TopicSetting {
-        TopicSetting {
+    fn retention() -> TopicConfigEntry {
+        TopicConfigEntry {
             name: "retention.ms".into(),
             value: Some("5000".into()),
-            is_own: true,
+            is_override: true,
             default: Some("604800000".into()),
-            default_source: SettingSource::Default,
+            default_source: ConfigSource::Default,
         }
     }
 
@@ -255,11 +255,11 @@ mod tests {
 TOPIC   SETTING       OLD               NEW                 STATUS
 orders  retention.ms  5000 (5 seconds)  604800000 (7 days)  would be changed
 ";
-        assert_eq!(AllAltered(rows).table(), table);
+        assert_eq!(SettingChanges(rows).table(), table);
     }
 
     #[test]
-    fn a_misspelt_setting_is_answered_with_the_right_one() {
+    fn a_misspelt_setting_gets_a_suggestion() {
         let changes = Changes::from([("retention.mss".to_owned(), None)]);
         let failure = rows("orders", &[retention()], &changes, "valid").unwrap_err();
         assert_eq!(failure.exit(), Exit::NotFound);

@@ -5,8 +5,8 @@
 use clap::Args;
 use logctl_common::args;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_client_core::error::AdminError;
 use logd_client_core::{Admin, ErrorCode, NewTopic};
 use logd_client_tools::topics::check_new_name;
@@ -36,27 +36,27 @@ pub struct Options {
 }
 
 #[derive(Debug, Serialize)]
-struct Created {
+struct TopicCreation {
     topic: String,
     /// `created`, `exists`, `valid` (after a dry run) or `failed`.
     status: &'static str,
     partitions: Option<i32>,
     replicas: Option<i32>,
-    error: Option<Problem>,
+    error: Option<ErrorDetails>,
 }
 
 /// A failure in JSON output, with its Kafka error code if it has one.
 #[derive(Debug, Serialize)]
-pub struct Problem {
+pub struct ErrorDetails {
     code: Option<i16>,
     name: Option<&'static str>,
     message: String,
 }
 
-impl Problem {
-    pub fn of(failure: &Failure) -> Option<Problem> {
+impl ErrorDetails {
+    pub fn from_failure(failure: &Failure) -> Option<ErrorDetails> {
         match failure {
-            Failure::Told { message, code, .. } => Some(Problem {
+            Failure::Reported { message, code, .. } => Some(ErrorDetails {
                 code: code.map(ErrorCode::code),
                 name: code.map(|code| code.name()),
                 message: message.clone(),
@@ -68,9 +68,9 @@ impl Problem {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllCreated(Vec<Created>);
+struct TopicCreations(Vec<TopicCreation>);
 
-impl Shown for AllCreated {
+impl Printable for TopicCreations {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", ">PARTITIONS", ">REPLICAS", "STATUS"]);
         for created in &self.0 {
@@ -91,7 +91,7 @@ impl Shown for AllCreated {
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut all = Vec::new();
     for name in &options.names {
         match create(&admin, name, &options).await {
@@ -99,31 +99,31 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
                 if created.status == "created" {
                     super::leaderless::warn(context, &admin, name, 0).await;
                 }
-                tally.done();
+                tally.record_success();
                 all.push(created);
             }
             Err(error) => {
                 let failure = super::settings::with_unit_hint(error, &options.config);
-                tally.failed(context.out.fail(&failure));
-                all.push(Created {
+                tally.record_failure(context.out.fail(&failure));
+                all.push(TopicCreation {
                     topic: name.clone(),
                     status: "failed",
                     partitions: None,
                     replicas: None,
-                    error: Problem::of(&failure),
+                    error: ErrorDetails::from_failure(&failure),
                 });
             }
         }
     }
     let any = all.iter().any(|created| created.status != "failed");
-    context.out.show(&AllCreated(all))?;
+    context.out.show(&TopicCreations(all))?;
     if any && options.replicas == Some(2) {
         context.out.note(super::TWO_REPLICAS);
     }
     Ok(tally.exit())
 }
 
-async fn create(admin: &Admin, name: &str, options: &Options) -> Result<Created, Failure> {
+async fn create(admin: &Admin, name: &str, options: &Options) -> Result<TopicCreation, Failure> {
     if let Err(why) = check_new_name(name) {
         let exists = options.if_not_exists
             && admin
@@ -147,7 +147,7 @@ async fn create(admin: &Admin, name: &str, options: &Options) -> Result<Created,
         topic = topic.config(key, value);
     }
     match admin.create_topic(&topic).await {
-        Ok(created) => Ok(Created {
+        Ok(created) => Ok(TopicCreation {
             topic: name.to_owned(),
             status: if options.dry_run { "valid" } else { "created" },
             partitions: (created.partitions > 0).then_some(created.partitions),
@@ -165,10 +165,10 @@ async fn create(admin: &Admin, name: &str, options: &Options) -> Result<Created,
 }
 
 /// Describes an existing topic, which may differ from the requested one.
-async fn existing(admin: &Admin, name: &str) -> Result<Created, AdminError> {
+async fn existing(admin: &Admin, name: &str) -> Result<TopicCreation, AdminError> {
     let info = admin.describe_topic(name).await?;
     let replicas = info.partitions.first();
-    Ok(Created {
+    Ok(TopicCreation {
         topic: name.to_owned(),
         status: "exists",
         partitions: i32::try_from(info.partitions.len()).ok(),
@@ -183,27 +183,27 @@ mod tests {
     use logctl_common::output::json;
 
     #[test]
-    fn what_was_made_and_what_was_not_stand_side_by_side() {
+    fn created_and_failed_topics_are_listed_together() {
         let failure = Failure::from(AdminError::Refused {
             subject: "topic \"b\"".to_owned(),
             code: ErrorCode::TopicAlreadyExists,
             message: None,
         });
-        let made = Created {
+        let made = TopicCreation {
             topic: "a".into(),
             status: "created",
             partitions: Some(3),
             replicas: Some(1),
             error: None,
         };
-        let failed = Created {
+        let failed = TopicCreation {
             topic: "b".into(),
             status: "failed",
             partitions: None,
             replicas: None,
-            error: Problem::of(&failure),
+            error: ErrorDetails::from_failure(&failure),
         };
-        let all = AllCreated(vec![made, failed]);
+        let all = TopicCreations(vec![made, failed]);
         let table = "\
 TOPIC  PARTITIONS  REPLICAS  STATUS
 a               3         1  created

@@ -5,13 +5,13 @@
 
 use clap::Args;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Printable, Table, or_dash};
 use logctl_common::{confirm, lookup};
 use logd_client_core::{Admin, OffsetAt, TopicInfo};
 use serde::Serialize;
 
-use super::create::Problem;
+use super::create::ErrorDetails;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -27,18 +27,18 @@ pub struct Options {
 }
 
 #[derive(Debug, Serialize)]
-struct Deleted {
+struct TopicDeletion {
     topic: String,
     /// `deleted`, `failed`, or `kept` if the user declined.
     status: &'static str,
-    error: Option<Problem>,
+    error: Option<ErrorDetails>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllDeleted(Vec<Deleted>);
+struct TopicDeletions(Vec<TopicDeletion>);
 
-impl Shown for AllDeleted {
+impl Printable for TopicDeletions {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", "STATUS"]);
         for deleted in &self.0 {
@@ -49,7 +49,7 @@ impl Shown for AllDeleted {
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    confirm::must_be_able_to_ask(options.yes, "deleting topics")?;
+    confirm::require_terminal_or_yes(options.yes, "deleting topics")?;
     let admin = context.connect().await?.admin();
     let mut topics = Vec::new();
     for name in &options.names {
@@ -67,17 +67,17 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             Failure::new(Exit::Failed, message).hint("pass --allow-internal to erase that state")
         );
     }
-    if !options.yes && !confirm::agreed(&stock(&admin, &topics).await, confirm::DELETE)? {
-        let kept = topics.into_iter().map(|topic| Deleted {
+    if !options.yes && !confirm::prompt(&preview_table(&admin, &topics).await, confirm::DELETE)? {
+        let kept = topics.into_iter().map(|topic| TopicDeletion {
             topic: topic.name,
             status: "kept",
             error: None,
         });
-        context.out.show(&AllDeleted(kept.collect()))?;
+        context.out.show(&TopicDeletions(kept.collect()))?;
         context.out.note("nothing was deleted");
         return Ok(Exit::Failed);
     }
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut all = Vec::new();
     for topic in topics {
         let failure = match admin.delete_topic(&topic.name).await {
@@ -85,28 +85,28 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             Err(error) => Some(Failure::from(error)),
         };
         match &failure {
-            None => tally.done(),
-            Some(failure) => tally.failed(context.out.fail(failure)),
+            None => tally.record_success(),
+            Some(failure) => tally.record_failure(context.out.fail(failure)),
         }
-        all.push(Deleted {
+        all.push(TopicDeletion {
             topic: topic.name,
             status: if failure.is_none() {
                 "deleted"
             } else {
                 "failed"
             },
-            error: failure.as_ref().and_then(Problem::of),
+            error: failure.as_ref().and_then(ErrorDetails::from_failure),
         });
     }
-    context.out.show(&AllDeleted(all))?;
+    context.out.show(&TopicDeletions(all))?;
     Ok(tally.exit())
 }
 
 /// Renders the table for the confirmation prompt: each topic's partitions, its number of offsets,
 /// and the groups that have read it.
-async fn stock(admin: &Admin, topics: &[TopicInfo]) -> String {
+async fn preview_table(admin: &Admin, topics: &[TopicInfo]) -> String {
     let mut table = Table::new(&["TOPIC", ">PARTITIONS", ">RECORDS", "GROUPS"]);
-    let readers = readers(admin).await;
+    let readers = list_group_topics(admin).await;
     for topic in topics {
         table.row([
             topic.name.clone(),
@@ -120,7 +120,7 @@ async fn stock(admin: &Admin, topics: &[TopicInfo]) -> String {
 
 /// The groups that have read a topic, or "unknown". A failed request must not look like a topic
 /// without consumers, or the user might confirm by mistake.
-fn groups_of(topic: &str, readers: Option<&[Reader]>) -> String {
+fn groups_of(topic: &str, readers: Option<&[GroupTopics]>) -> String {
     let Some(readers) = readers else {
         return "unknown".to_owned();
     };
@@ -132,13 +132,13 @@ fn groups_of(topic: &str, readers: Option<&[Reader]>) -> String {
 }
 
 /// A group, and the topics in which it has committed offsets.
-type Reader = (String, Vec<String>);
+type GroupTopics = (String, Vec<String>);
 
 /// Lists the topics of all groups. `None` if any request fails.
-async fn readers(admin: &Admin) -> Option<Vec<Reader>> {
+async fn list_group_topics(admin: &Admin) -> Option<Vec<GroupTopics>> {
     let mut readers = Vec::new();
     for group in admin.list_groups().await.ok()? {
-        let committed = admin.group_offsets(&group.id).await.ok()?;
+        let committed = admin.list_group_offsets(&group.id).await.ok()?;
         readers.push((group.id, committed.into_iter().map(|at| at.topic).collect()));
     }
     Some(readers)
@@ -148,7 +148,7 @@ async fn records(admin: &Admin, topic: &TopicInfo) -> Option<i64> {
     let all = topic.partitions.iter();
     let all: Vec<(String, i32)> = all.map(|p| (topic.name.clone(), p.index)).collect();
     let sum = async |at| {
-        let found = admin.offsets(&all, at).await.ok()?;
+        let found = admin.list_offsets(&all, at).await.ok()?;
         Some(found.iter().filter_map(|found| found.offset).sum::<i64>())
     };
     Some(sum(OffsetAt::End).await? - sum(OffsetAt::Start).await?)
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_that_could_not_be_asked_are_not_no_groups() {
+    fn unknown_groups_are_not_shown_as_no_groups() {
         let readers = [
             ("a".to_owned(), vec!["t".to_owned(), "u".to_owned()]),
             ("b".to_owned(), vec!["t".to_owned()]),

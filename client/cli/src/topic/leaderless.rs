@@ -53,7 +53,7 @@ mod tests {
                 leader,
                 leader_epoch: 0,
                 replicas: vec![1, 2],
-                in_sync: Vec::new(),
+                isr: Vec::new(),
             });
         let warning = offline_warning("t", &partitions, 1).unwrap();
         assert!(warning.starts_with("1 new partition cannot"), "{warning}");

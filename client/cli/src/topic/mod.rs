@@ -1,9 +1,9 @@
 //! `logctl topic`. Each subcommand has its own module.
 
+mod add_partitions;
 mod alter;
 mod create;
 mod delete;
-mod grow;
 mod leaderless;
 mod offsets;
 mod replication;
@@ -14,7 +14,7 @@ mod readable;
 mod settings;
 mod sizes;
 
-pub use create::Problem;
+pub use create::ErrorDetails;
 
 use clap::Subcommand;
 use logctl_common::context::Context;
@@ -35,7 +35,7 @@ pub enum Action {
     /// Change topic configs or the replication factor
     Alter(alter::Options),
     /// Add partitions
-    AddPartitions(grow::Options),
+    AddPartitions(add_partitions::Options),
     /// Show start and end offsets, or look up offsets by timestamp
     Offsets(offsets::Options),
     /// Delete records before an offset or a time (like kafka-delete-records)
@@ -56,7 +56,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         Action::List(options) => show::list(context, options).await,
         Action::Describe(options) => show::describe(context, options).await,
         Action::Alter(options) => alter::run(context, options).await,
-        Action::AddPartitions(options) => grow::run(context, options).await,
+        Action::AddPartitions(options) => add_partitions::run(context, options).await,
         Action::Offsets(options) => offsets::run(context, options).await,
         Action::Trim(options) => trim::run(context, options).await,
         Action::Delete(options) => delete::run(context, options).await,

@@ -7,9 +7,9 @@ use std::collections::HashMap;
 
 use clap::Args;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
 use logctl_common::lookup;
-use logctl_common::output::{Format, Shown, Table, or_dash};
+use logctl_common::output::{Format, Printable, Table, or_dash};
 use logd_client_core::error::{ConsumeError, MetadataError};
 use logd_client_core::{Admin, OffsetAt, TopicInfo};
 use logd_client_tools::inspect::times;
@@ -30,7 +30,7 @@ pub struct Options {
 }
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct OffsetRow {
     topic: String,
     partition: i32,
     start_offset: Option<i64>,
@@ -43,13 +43,13 @@ struct Row {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct Rows {
-    rows: Vec<Row>,
+struct OffsetRows {
+    rows: Vec<OffsetRow>,
     #[serde(skip)]
     has_time: bool,
 }
 
-impl Shown for Rows {
+impl Printable for OffsetRows {
     fn table(&self) -> String {
         let headers = [
             "TOPIC",
@@ -78,15 +78,15 @@ impl Shown for Rows {
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut rows = Vec::new();
     for name in &options.names {
-        match of_topic(&admin, name, &options, &mut rows).await {
-            Ok(()) => tally.done(),
-            Err(failure) => tally.failed(context.out.fail(&failure)),
+        match append_topic_rows(&admin, name, &options, &mut rows).await {
+            Ok(()) => tally.record_success(),
+            Err(failure) => tally.record_failure(context.out.fail(&failure)),
         }
     }
-    let rows = Rows {
+    let rows = OffsetRows {
         rows,
         has_time: options.at.is_some(),
     };
@@ -94,7 +94,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         context.out.show(&rows)?;
     }
     if let Some(at) = options.at {
-        let at = times::shown(at);
+        let at = times::format_local(at);
         context.out.note(&format!(
             "AT-TIME is the first offset from {at} on; - if there is none"
         ));
@@ -103,73 +103,80 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
 }
 
 /// Appends a topic's rows, including incomplete ones.
-async fn of_topic(
+async fn append_topic_rows(
     admin: &Admin,
     name: &str,
     options: &Options,
-    rows: &mut Vec<Row>,
+    rows: &mut Vec<OffsetRow>,
 ) -> Result<(), Failure> {
-    let info = chosen(lookup::topic(admin, name).await?, &options.partitions)?;
-    let led = led(&info);
+    let info = select_partitions(lookup::topic(admin, name).await?, &options.partitions)?;
+    let online = online_partitions(&info);
     let at = async {
         match options.at {
-            Some(at) => of_partitions(admin, &led, OffsetAt::Timestamp(at)).await,
+            Some(at) => fetch_offsets(admin, &online, OffsetAt::Timestamp(at)).await,
             None => Ok(HashMap::new()),
         }
     };
     let (starts, ends, ats) = tokio::join!(
-        of_partitions(admin, &led, OffsetAt::Start),
-        of_partitions(admin, &led, OffsetAt::End),
+        fetch_offsets(admin, &online, OffsetAt::Start),
+        fetch_offsets(admin, &online, OffsetAt::End),
         at,
     );
     let found = |all: &Result<HashMap<i32, i64>, ConsumeError>, index: i32| {
         all.as_ref().ok()?.get(&index).copied()
     };
-    rows.extend(info.partitions.iter().map(|place| {
-        let start = found(&starts, place.index);
-        let end = found(&ends, place.index);
-        Row {
+    rows.extend(info.partitions.iter().map(|partition_info| {
+        let start = found(&starts, partition_info.index);
+        let end = found(&ends, partition_info.index);
+        OffsetRow {
             topic: name.to_owned(),
-            partition: place.index,
+            partition: partition_info.index,
             start_offset: start,
             end_offset: end,
             records: start.zip(end).map(|(start, end)| (end - start).max(0)),
-            offset_at: found(&ats, place.index),
+            offset_at: found(&ats, partition_info.index),
         }
     }));
     starts.and(ends).and(ats)?;
-    match info.partitions.iter().find(|place| place.leader.is_none()) {
-        Some(place) => Err(Failure::from(MetadataError::NoLeader {
+    match info
+        .partitions
+        .iter()
+        .find(|partition_info| partition_info.leader.is_none())
+    {
+        Some(partition_info) => Err(Failure::from(MetadataError::NoLeader {
             topic: name.to_owned(),
-            partition: place.index,
+            partition: partition_info.index,
         })),
         None => Ok(()),
     }
 }
 
 /// Keeps only the given partitions of a topic, or all of them if none is given.
-pub(super) fn chosen(mut info: TopicInfo, partitions: &[i32]) -> Result<TopicInfo, Failure> {
+pub(super) fn select_partitions(
+    mut info: TopicInfo,
+    partitions: &[i32],
+) -> Result<TopicInfo, Failure> {
     for partition in partitions {
         lookup::partition(&info, *partition)?;
     }
-    let is_chosen = |index: i32| partitions.is_empty() || partitions.contains(&index);
-    info.partitions.retain(|place| is_chosen(place.index));
+    let is_selected = |index: i32| partitions.is_empty() || partitions.contains(&index);
+    info.partitions.retain(|place| is_selected(place.index));
     Ok(info)
 }
 
 /// The partitions that have a leader. Only a leader can report offsets.
-pub(super) fn led(info: &TopicInfo) -> Vec<(String, i32)> {
+pub(super) fn online_partitions(info: &TopicInfo) -> Vec<(String, i32)> {
     let led = info.partitions.iter().filter(|p| p.leader.is_some());
     led.map(|p| (info.name.clone(), p.index)).collect()
 }
 
 /// Fetches offsets by partition. Partitions without such an offset are omitted.
-pub(super) async fn of_partitions(
+pub(super) async fn fetch_offsets(
     admin: &Admin,
     partitions: &[(String, i32)],
     at: OffsetAt,
 ) -> Result<HashMap<i32, i64>, ConsumeError> {
-    let found = admin.offsets(partitions, at).await?.into_iter();
+    let found = admin.list_offsets(partitions, at).await?.into_iter();
     Ok(found
         .filter_map(|found| Some((found.partition, found.offset?)))
         .collect())

@@ -5,18 +5,18 @@
 use std::time::Duration;
 
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Shown, Table, count, joined};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Printable, Table, count, joined};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::operator::Operator;
-use crate::watch::{Step, until_over};
+use crate::operator::OperatorClient;
+use crate::watch::{PollStatus, poll_until_done};
 
 /// The default timeout of `--watch`. New replicas may have much data to copy.
-const WAIT: Duration = Duration::from_secs(60 * 60);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
-pub(super) struct Request {
+pub(super) struct FactorChangeRequest {
     pub topics: Vec<String>,
     pub factor: u16,
     pub dry_run: bool,
@@ -39,18 +39,18 @@ struct Reassignments {
     moves: Vec<Reassignment>,
 }
 
-impl Shown for Reassignments {
+impl Printable for Reassignments {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", ">PARTITION", "FROM", "TO", "STATUS"]);
-        for one in &self.moves {
+        for reassignment in &self.moves {
             table.row([
-                one.topic.clone(),
-                one.partition.to_string(),
-                joined(&one.from),
-                joined(&one.to),
-                match &one.error {
+                reassignment.topic.clone(),
+                reassignment.partition.to_string(),
+                joined(&reassignment.from),
+                joined(&reassignment.to),
+                match &reassignment.error {
                     Some(why) => format!("refused: {why}"),
-                    None => one.status.to_owned(),
+                    None => reassignment.status.to_owned(),
                 },
             ]);
         }
@@ -60,30 +60,30 @@ impl Shown for Reassignments {
 
 pub(super) async fn run(
     context: &Context,
-    mut operator: Operator,
-    request: Request,
+    mut operator: OperatorClient,
+    request: FactorChangeRequest,
 ) -> Result<Exit, Failure> {
-    let (mut tally, mut accepted, mut planned) = (Tally::default(), Vec::new(), Vec::new());
+    let (mut tally, mut accepted, mut planned) = (ExitSummary::default(), Vec::new(), Vec::new());
     for topic in &request.topics {
-        let wanted = api::AlterReplicationFactorRequest {
+        let rpc_request = api::AlterReplicationFactorRequest {
             topic: topic.clone(),
             replication_factor: request.factor.into(),
             dry_run: request.dry_run,
         };
         let what = format!("replication factor of topic {topic:?}");
-        let asked = operator.ask(&what, |mut client| async move {
-            client.alter_replication_factor(wanted).await
+        let call = operator.call_admin(&what, |mut client| async move {
+            client.alter_replication_factor(rpc_request).await
         });
-        match asked.await {
+        match call.await {
             Ok(response) => {
                 match response.moves.iter().all(|m| m.refused.is_empty()) {
-                    true => tally.done(),
-                    false => tally.failed(Exit::Failed),
+                    true => tally.record_success(),
+                    false => tally.record_failure(Exit::Failed),
                 }
                 planned.extend(response.moves);
                 accepted.push(topic.as_str());
             }
-            Err(refused) => tally.failed(context.out.fail(&refused.into())),
+            Err(refused) => tally.record_failure(context.out.fail(&refused.into())),
         }
     }
     let Some(first) = accepted.first() else {
@@ -125,10 +125,14 @@ pub(super) async fn run(
     Ok(tally.exit())
 }
 
-async fn watch(context: &Context, operator: &mut Operator, topics: &[&str]) -> Result<(), Failure> {
-    operator.watching();
-    let limit = context.timeout_or(WAIT);
-    until_over(
+async fn watch(
+    context: &Context,
+    operator: &mut OperatorClient,
+    topics: &[&str],
+) -> Result<(), Failure> {
+    operator.use_poll_timeout();
+    let limit = context.timeout_or(WATCH_TIMEOUT);
+    poll_until_done(
         context.out,
         "replication factor change",
         limit,
@@ -139,8 +143,8 @@ async fn watch(context: &Context, operator: &mut Operator, topics: &[&str]) -> R
                 moving += partitions.iter().filter(|p| !p.before.is_empty()).count();
             }
             Ok(match moving {
-                0 => Step::Over(()),
-                _ => Step::Going(format!("{} to go", count(moving as u64, "partition"))),
+                0 => PollStatus::Done(()),
+                _ => PollStatus::Pending(format!("{} to go", count(moving as u64, "partition"))),
             })
         },
     )

@@ -2,16 +2,16 @@
 
 use logctl_common::failure::Failure;
 use logctl_common::output::or_dash;
-use logd_client_core::{ErrorCode, SettingSource, TopicSetting};
+use logd_client_core::{ConfigSource, ErrorCode, TopicConfigEntry};
 use serde::Serialize;
 
 use super::readable;
 
 /// The retention time is shown even if it is the default, unless the topic's records never expire.
-const AGE: &str = "retention.ms";
+const RETENTION_MS: &str = "retention.ms";
 
 #[derive(Debug, Serialize)]
-pub struct Setting {
+pub struct SettingRow {
     name: String,
     value: Option<String>,
     /// `topic`, `node`, `cluster`, `start`, `default` or `other`.
@@ -20,25 +20,25 @@ pub struct Setting {
     default: Option<String>,
 }
 
-impl From<TopicSetting> for Setting {
-    fn from(told: TopicSetting) -> Setting {
-        Setting {
-            source: match told.default_source {
-                _ if told.is_own => "topic",
-                SettingSource::Node => "node",
-                SettingSource::Cluster => "cluster",
-                SettingSource::Start => "start",
-                SettingSource::Default => "default",
-                SettingSource::Other(_) => "other",
+impl From<TopicConfigEntry> for SettingRow {
+    fn from(entry: TopicConfigEntry) -> SettingRow {
+        SettingRow {
+            source: match entry.default_source {
+                _ if entry.is_override => "topic",
+                ConfigSource::DynamicBroker => "node",
+                ConfigSource::DynamicDefaultBroker => "cluster",
+                ConfigSource::StaticBroker => "start",
+                ConfigSource::Default => "default",
+                ConfigSource::Other(_) => "other",
             },
-            name: told.name,
-            value: told.value,
-            default: told.default,
+            name: entry.name,
+            value: entry.value,
+            default: entry.default,
         }
     }
 }
 
-impl Setting {
+impl SettingRow {
     pub const HEADERS: [&str; 4] = ["TOPIC", "SETTING", "VALUE", "SOURCE"];
 
     pub fn cells(&self, topic: &str) -> [String; 4] {
@@ -53,14 +53,16 @@ impl Setting {
 }
 
 /// Selects the settings to show: those that are not defaults plus `retention.ms`, or all of them.
-pub fn shown(told: Vec<TopicSetting>, all: bool) -> Vec<Setting> {
-    let is_set = |s: &TopicSetting| s.is_own || s.default_source != SettingSource::Default;
-    let policy = told.iter().find(|setting| setting.name == "cleanup.policy");
+pub fn select_rows(settings: Vec<TopicConfigEntry>, all: bool) -> Vec<SettingRow> {
+    let is_set = |s: &TopicConfigEntry| s.is_override || s.default_source != ConfigSource::Default;
+    let policy = settings
+        .iter()
+        .find(|setting| setting.name == "cleanup.policy");
     let policy = policy.and_then(|policy| policy.value.as_deref());
     let expires = policy.is_none_or(|policy| policy.contains("delete"));
-    let wanted = told.into_iter();
-    let wanted = wanted.filter(|s| all || is_set(s) || (expires && s.name == AGE));
-    wanted.map(Setting::from).collect()
+    let selected = settings.into_iter();
+    let selected = selected.filter(|s| all || is_set(s) || (expires && s.name == RETENTION_MS));
+    selected.map(SettingRow::from).collect()
 }
 
 /// Adds the units that logctl accepts to a broker's rejection of a size or duration.
@@ -91,23 +93,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_has_set_is_left_out_except_how_long_records_stay() {
-        let told = |name: &str, is_own, default_source| TopicSetting {
+    fn defaults_are_omitted_except_for_retention() {
+        let entry = |name: &str, is_own, default_source| TopicConfigEntry {
             name: name.to_owned(),
             value: Some("delete".to_owned()),
-            is_own,
+            is_override: is_own,
             default: None,
             default_source,
         };
         let all = || {
             vec![
-                told("cleanup.policy", false, SettingSource::Default),
-                told("max.message.bytes", true, SettingSource::Default),
-                told("retention.ms", false, SettingSource::Default),
-                told("segment.ms", false, SettingSource::Cluster),
+                entry("cleanup.policy", false, ConfigSource::Default),
+                entry("max.message.bytes", true, ConfigSource::Default),
+                entry("retention.ms", false, ConfigSource::Default),
+                entry("segment.ms", false, ConfigSource::DynamicDefaultBroker),
             ]
         };
-        let shown_now = shown(all(), false);
+        let shown_now = select_rows(all(), false);
         let seen: Vec<_> = shown_now
             .iter()
             .map(|s| (s.name.as_str(), s.source))
@@ -118,6 +120,6 @@ mod tests {
             ("segment.ms", "cluster"),
         ];
         assert_eq!(seen, set);
-        assert_eq!(shown(all(), true).len(), 4);
+        assert_eq!(select_rows(all(), true).len(), 4);
     }
 }

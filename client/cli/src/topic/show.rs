@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use clap::Args;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
 use logctl_common::lookup;
-use logctl_common::output::{Shown, Table, escaped, joined, or_dash};
+use logctl_common::output::{Printable, Table, escaped, joined, or_dash};
 use logd_client_core::error::ConsumeError;
-use logd_client_core::{Admin, OffsetAt, PartitionInfo, TopicInfo, TopicSetting};
+use logd_client_core::{Admin, OffsetAt, PartitionInfo, TopicConfigEntry, TopicInfo};
 use regex::Regex;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::offsets::{led, of_partitions};
+use super::offsets::{fetch_offsets, online_partitions};
 use super::readable;
-use super::settings::{self, Setting};
-use super::sizes::{Size, Sizes};
+use super::settings::{self, SettingRow};
+use super::sizes::{DiskUsage, PartitionSizes};
 use crate::backup::{
     self,
     partition::{RemotePartition, table_by_partition},
@@ -28,13 +28,13 @@ use crate::backup::{
 use crate::discovery::has_admin_api;
 use crate::failover::{self, FailoverList, FailoverReplica};
 use crate::mirror::topic::TopicMirror;
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 
 /// Short, because `describe` shows the sizes only as an extra.
-const SIZES_WAIT: Duration = Duration::from_secs(2);
+const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longer than a broker waits for its peers.
-const FAILOVERS_WAIT: Duration = Duration::from_secs(3);
+const FAILOVERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct ListOptions {
@@ -67,14 +67,14 @@ pub struct DescribeOptions {
 }
 
 #[derive(Debug, Serialize)]
-struct Listed {
+struct TopicRow {
     topic: String,
     partitions: usize,
     replicas: usize,
     internal: bool,
     /// With `--sizes` only.
     #[serde(flatten)]
-    size: Option<Size>,
+    size: Option<DiskUsage>,
     /// With `--sizes`, if the cluster uploads any topic. Null if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     remote_bytes: Option<Option<u64>>,
@@ -82,14 +82,14 @@ struct Listed {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<Listed>);
+struct TopicList(Vec<TopicRow>);
 
-impl Shown for List {
+impl Printable for TopicList {
     fn table(&self) -> String {
         let has_sizes = self.0.iter().any(|topic| topic.size.is_some());
         let mut headers = vec!["TOPIC", ">PARTITIONS", ">REPLICAS"];
         if has_sizes {
-            headers.extend(Size::HEADERS);
+            headers.extend(DiskUsage::HEADERS);
         }
         if self.0.iter().any(|topic| topic.remote_bytes.is_some()) {
             headers.push(">REMOTE");
@@ -101,7 +101,7 @@ impl Shown for List {
                 topic.partitions.to_string(),
                 topic.replicas.to_string(),
             ];
-            let sizes = topic.size.map(Size::cells);
+            let sizes = topic.size.map(DiskUsage::cells);
             let remote = topic
                 .remote_bytes
                 .map(|bytes| or_dash(bytes.map(readable::bytes)));
@@ -117,7 +117,7 @@ impl Shown for List {
 }
 
 pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit, Failure> {
-    let client = context.for_one_question();
+    let client = context.single_request_client();
     let admin = client.admin();
     let mut topics = admin.list_topics().await?;
     topics.retain(|topic| options.internal || !topic.internal);
@@ -125,37 +125,47 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit
         topics.retain(|topic| options.patterns.iter().any(|p| p.is_match(&topic.name)));
     }
     let sizes = match options.sizes {
-        true => Some(Sizes::ask(&admin, &topics, context.timeout()).await),
+        true => Some(PartitionSizes::fetch(&admin, &topics, context.timeout()).await),
         false => None,
     };
-    let remote = match options.sizes && has_admin_api(&client, SIZES_WAIT).await {
-        true => backup::optional_status(&mut Operator::new(context, Rpc::default()), None).await,
+    let remote = match options.sizes && has_admin_api(&client, SIZES_TIMEOUT).await {
+        true => {
+            backup::optional_status(
+                &mut OperatorClient::new(context, RpcOptions::default()),
+                None,
+            )
+            .await
+        }
         false => None,
     };
     let remote = remote.map(|s| s.remote_sizes()).unwrap_or_default();
-    let listed = topics.into_iter().map(|topic| Listed {
+    let listed = topics.into_iter().map(|topic| TopicRow {
         remote_bytes: (!remote.is_empty())
             .then(|| remote.get(&topic.name).copied().unwrap_or(Some(0))),
         partitions: topic.partitions.len(),
         replicas: replicas(&topic),
         internal: topic.internal,
         size: sizes.as_ref().map(|sizes| {
-            let places = topic.partitions.iter();
-            places.map(|place| sizes.of(&topic.name, place)).sum()
+            let infos = topic.partitions.iter();
+            infos
+                .map(|partition_info| sizes.for_partition(&topic.name, partition_info))
+                .sum()
         }),
         topic: topic.name,
     });
-    let list = List(listed.collect());
+    let list = TopicList(listed.collect());
     context.out.show(&list)?;
     if let Some(sizes) = sizes {
-        sizes.note_silent(context.out);
+        sizes.note_unresponsive(context.out);
     }
     if list.0.is_empty() {
         context.out.note(
-            &context.access.or_hidden(match options.patterns.is_empty() {
-                true => "no topics; `logctl topic create NAME` makes one",
-                false => "no matching topics",
-            }),
+            &context
+                .access
+                .with_acl_reminder(match options.patterns.is_empty() {
+                    true => "no topics; `logctl topic create NAME` makes one",
+                    false => "no matching topics",
+                }),
         );
     }
     Ok(Exit::Done)
@@ -168,16 +178,16 @@ fn replicas(topic: &TopicInfo) -> usize {
 }
 
 #[derive(Debug, Serialize)]
-struct Described {
+struct TopicReport {
     topic: String,
     id: String,
     internal: bool,
-    partitions: Vec<Partition>,
+    partitions: Vec<PartitionReport>,
     #[serde(flatten)]
-    size: Size,
+    size: DiskUsage,
     /// The settings that are not defaults plus `retention.ms`, or all of them. Absent if they could
     /// not be fetched.
-    settings: Option<Vec<Setting>>,
+    settings: Option<Vec<SettingRow>>,
     /// Partitions that run on a single copy, or cannot fail over.
     failovers: Vec<FailoverReplica>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -187,7 +197,7 @@ struct Described {
 }
 
 #[derive(Debug, Serialize)]
-struct Partition {
+struct PartitionReport {
     partition: i32,
     leader: Option<i32>,
     leader_epoch: Option<i32>,
@@ -196,14 +206,14 @@ struct Partition {
     start_offset: Option<i64>,
     end_offset: Option<i64>,
     #[serde(flatten)]
-    size: Size,
+    size: DiskUsage,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllDescribed(Vec<Described>);
+struct TopicReports(Vec<TopicReport>);
 
-impl Shown for AllDescribed {
+impl Printable for TopicReports {
     /// Scripts parse the first table, so new tables go after it.
     fn table(&self) -> String {
         let tables = [
@@ -219,12 +229,12 @@ impl Shown for AllDescribed {
     }
 }
 
-impl AllDescribed {
+impl TopicReports {
     fn sizes(&self) -> Option<String> {
-        let headers = [&["TOPIC", ">PARTITION"], &Size::HEADERS[..]].concat();
+        let headers = [&["TOPIC", ">PARTITION"], &DiskUsage::HEADERS[..]].concat();
         let mut table = Table::new(&headers);
         for topic in &self.0 {
-            let row = |partition: String, size: Size| {
+            let row = |partition: String, size: DiskUsage| {
                 [topic.topic.clone(), partition]
                     .into_iter()
                     .chain(size.cells())
@@ -238,7 +248,7 @@ impl AllDescribed {
     }
 
     fn settings(&self) -> Option<String> {
-        let mut table = Table::new(&Setting::HEADERS);
+        let mut table = Table::new(&SettingRow::HEADERS);
         for topic in &self.0 {
             for setting in topic.settings.iter().flatten() {
                 table.row(setting.cells(&topic.topic));
@@ -311,7 +321,7 @@ impl AllDescribed {
 
 pub(super) async fn describe(context: &Context, options: DescribeOptions) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut all = Vec::new();
     for name in &options.names {
         match lookup::topic(&admin, name).await {
@@ -319,15 +329,15 @@ pub(super) async fn describe(context: &Context, options: DescribeOptions) -> Res
                 let (described, offsets) = describe_one(context, &admin, info, &options).await;
                 all.push(described);
                 match offsets {
-                    Ok(()) => tally.done(),
-                    Err(error) => tally.failed(context.out.fail(&error.into())),
+                    Ok(()) => tally.record_success(),
+                    Err(error) => tally.record_failure(context.out.fail(&error.into())),
                 }
             }
-            Err(failure) => tally.failed(context.out.fail(&failure)),
+            Err(failure) => tally.record_failure(context.out.fail(&failure)),
         }
     }
     if context.out.format == logctl_common::output::Format::Json || !all.is_empty() {
-        context.out.show(&AllDescribed(all))?;
+        context.out.show(&TopicReports(all))?;
     }
     Ok(tally.exit())
 }
@@ -339,19 +349,19 @@ async fn describe_one(
     admin: &Admin,
     info: TopicInfo,
     options: &DescribeOptions,
-) -> (Described, Result<(), ConsumeError>) {
-    let led = led(&info);
+) -> (TopicReport, Result<(), ConsumeError>) {
+    let led = online_partitions(&info);
     let (starts, ends, settings, sizes) = tokio::join!(
-        of_partitions(admin, &led, OffsetAt::Start),
-        of_partitions(admin, &led, OffsetAt::End),
-        admin.topic_settings(&info.name),
-        Sizes::ask(
+        fetch_offsets(admin, &led, OffsetAt::Start),
+        fetch_offsets(admin, &led, OffsetAt::End),
+        admin.describe_topic_configs(&info.name),
+        PartitionSizes::fetch(
             admin,
             std::slice::from_ref(&info),
-            SIZES_WAIT.min(context.timeout())
+            SIZES_TIMEOUT.min(context.timeout())
         ),
     );
-    sizes.note_silent(context.out);
+    sizes.note_unresponsive(context.out);
     if let Err(error) = &settings {
         let topic = &info.name;
         context
@@ -362,14 +372,17 @@ async fn describe_one(
         let found = found.as_ref().ok()?;
         found.get(&index).copied()
     };
-    let partitions = info.partitions.iter().map(|place| Partition {
-        start_offset: at(&starts, place.index),
-        end_offset: at(&ends, place.index),
-        size: sizes.of(&info.name, place),
-        ..placed(place)
-    });
-    let partitions: Vec<Partition> = partitions.collect();
-    let described = Described {
+    let partitions = info
+        .partitions
+        .iter()
+        .map(|partition_info| PartitionReport {
+            start_offset: at(&starts, partition_info.index),
+            end_offset: at(&ends, partition_info.index),
+            size: sizes.for_partition(&info.name, partition_info),
+            ..partition_report(partition_info)
+        });
+    let partitions: Vec<PartitionReport> = partitions.collect();
+    let described = TopicReport {
         failovers: failovers(context, &info).await,
         mirror: Box::pin(TopicMirror::fetch(context, &info)).await,
         remote: remote(context, &info.name, settings.as_deref().unwrap_or_default()).await,
@@ -377,7 +390,7 @@ async fn describe_one(
         partitions,
         settings: settings
             .ok()
-            .map(|all| settings::shown(all, options.configs)),
+            .map(|all| settings::select_rows(all, options.configs)),
         id: Uuid::from_bytes(info.id).to_string(),
         internal: info.internal,
         topic: info.name,
@@ -387,27 +400,31 @@ async fn describe_one(
 
 /// Asks the admin API, which a client may be unable to reach, only if a partition with two replicas lacks one.
 async fn failovers(context: &Context, info: &TopicInfo) -> Vec<FailoverReplica> {
-    let lacks_one = |p: &PartitionInfo| (2..=3).contains(&p.replicas.len()) && p.in_sync.len() < 2;
+    let lacks_one = |p: &PartitionInfo| (2..=3).contains(&p.replicas.len()) && p.isr.len() < 2;
     if !info.partitions.iter().any(lacks_one) {
         return Vec::new();
     }
-    let mut operator = Operator::new(context, Rpc::default());
+    let mut operator = OperatorClient::new(context, RpcOptions::default());
     let listed = failover::list(&mut operator, Some(&info.name));
-    let listed = tokio::time::timeout(FAILOVERS_WAIT, listed).await;
+    let listed = tokio::time::timeout(FAILOVERS_TIMEOUT, listed).await;
     listed
         .unwrap_or_else(|_| FailoverList::unknown())
         .warn_if_partial(context.out)
 }
 
 /// Asks the admin API only if the topic is tiered or backed up.
-async fn remote(context: &Context, topic: &str, settings: &[TopicSetting]) -> Vec<RemotePartition> {
+async fn remote(
+    context: &Context,
+    topic: &str,
+    settings: &[TopicConfigEntry],
+) -> Vec<RemotePartition> {
     let mut enabled = settings
         .iter()
         .filter(|s| s.value.as_deref() == Some("true"));
     if !enabled.any(|s| matches!(&*s.name, "remote.storage.enable" | "logd.backup.enable")) {
         return Vec::new();
     }
-    let mut operator = Operator::new(context, Rpc::default());
+    let mut operator = OperatorClient::new(context, RpcOptions::default());
     let Some(status) = backup::optional_status(&mut operator, Some(topic)).await else {
         let note = format!(
             "{topic} is shown without remote storage; `logctl backup status` gives the reason"
@@ -421,16 +438,16 @@ async fn remote(context: &Context, topic: &str, settings: &[TopicSetting]) -> Ve
     RemotePartition::all(status.partitions)
 }
 
-fn placed(place: &PartitionInfo) -> Partition {
-    Partition {
-        partition: place.index,
-        leader: place.leader,
-        leader_epoch: (place.leader_epoch >= 0).then_some(place.leader_epoch),
-        replicas: place.replicas.clone(),
-        in_sync: place.in_sync.clone(),
+fn partition_report(partition_info: &PartitionInfo) -> PartitionReport {
+    PartitionReport {
+        partition: partition_info.index,
+        leader: partition_info.leader,
+        leader_epoch: (partition_info.leader_epoch >= 0).then_some(partition_info.leader_epoch),
+        replicas: partition_info.replicas.clone(),
+        in_sync: partition_info.isr.clone(),
         start_offset: None,
         end_offset: None,
-        size: Size::default(),
+        size: DiskUsage::default(),
     }
 }
 
@@ -441,7 +458,7 @@ mod tests {
 
     #[test]
     fn a_partition_without_a_leader_is_shown_as_far_as_it_is_known() {
-        let partition = Partition {
+        let partition = PartitionReport {
             partition: 0,
             leader: Some(1),
             leader_epoch: Some(2),
@@ -449,12 +466,12 @@ mod tests {
             in_sync: vec![1],
             start_offset: Some(0),
             end_offset: Some(42),
-            size: Size {
+            size: DiskUsage {
                 once: Some(2048),
                 all: Some(4096),
             },
         };
-        let orphan = Partition {
+        let leaderless = PartitionReport {
             partition: 1,
             leader: None,
             leader_epoch: None,
@@ -462,17 +479,17 @@ mod tests {
             in_sync: vec![],
             start_offset: None,
             end_offset: None,
-            size: Size::default(),
+            size: DiskUsage::default(),
         };
-        let all = AllDescribed(vec![Described {
+        let all = TopicReports(vec![TopicReport {
             failovers: Vec::new(),
             remote: Vec::new(),
             mirror: None,
             topic: "orders".into(),
             id: Uuid::from_bytes([0xab; 16]).to_string(),
             internal: false,
-            size: [partition.size, orphan.size].into_iter().sum(),
-            partitions: vec![partition, orphan],
+            size: [partition.size, leaderless.size].into_iter().sum(),
+            partitions: vec![partition, leaderless],
             settings: None,
         }]);
         let table = "\
@@ -497,7 +514,7 @@ orders        all         -         -
 
     #[test]
     fn a_list_shows_size_and_kind() {
-        let list = List(vec![Listed {
+        let list = TopicList(vec![TopicRow {
             topic: "orders".into(),
             partitions: 3,
             replicas: 1,
@@ -523,7 +540,7 @@ orders        all         -         -
     /// Takes seconds, not minutes, as long as nothing in it is quadratic.
     #[test]
     fn a_hundred_thousand_topics_are_a_table() {
-        let topic = |number| Listed {
+        let topic = |number| TopicRow {
             topic: format!("topic-{number:06}"),
             partitions: 3,
             replicas: 3,
@@ -531,7 +548,7 @@ orders        all         -         -
             size: None,
             remote_bytes: None,
         };
-        let table = List((0..100_000).map(topic).collect()).table();
+        let table = TopicList((0..100_000).map(topic).collect()).table();
         assert_eq!(table.lines().count(), 100_001);
         assert!(table.ends_with("topic-099999           3         3\n"));
     }

@@ -8,16 +8,16 @@ use std::str::FromStr;
 
 use clap::Args;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Shown, Table, count, or_dash};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Printable, Table, count, or_dash};
 use logctl_common::{confirm, lookup};
 use logd_client_core::error::MetadataError;
 use logd_client_core::{Admin, ErrorCode, OffsetAt, TopicInfo};
 use logd_client_tools::inspect::times;
 use serde::Serialize;
 
-use super::create::Problem;
-use super::offsets::{chosen, led, of_partitions};
+use super::create::ErrorDetails;
+use super::offsets::{fetch_offsets, online_partitions, select_partitions};
 use crate::interrupt::Interruptible;
 
 /// The hint for a topic whose cleanup policy is only `compact`.
@@ -31,7 +31,7 @@ pub struct Options {
     name: String,
     /// Delete records before this point: an offset, end, or a time such as -7d, 2026-12-17 or '2026-12-17 10:00'
     #[arg(long, value_name = "OFFSET|TIME|end", allow_hyphen_values = true)]
-    before: Before,
+    before: TrimPoint,
     /// Only this partition; may be repeated
     #[arg(short, long = "partition", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
@@ -46,50 +46,50 @@ pub struct Options {
 
 /// The position of the first record to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Before {
+enum TrimPoint {
     End,
     Offset(i64),
     /// In milliseconds since 1970.
     Time(i64),
 }
 
-impl FromStr for Before {
+impl FromStr for TrimPoint {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Before, String> {
+    fn from_str(text: &str) -> Result<TrimPoint, String> {
         if matches!(text, "end" | "latest") {
-            return Ok(Before::End);
+            return Ok(TrimPoint::End);
         }
         if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-            let offset = text.parse().map(Before::Offset);
+            let offset = text.parse().map(TrimPoint::Offset);
             return offset.map_err(|_| format!("{text} is too large for an offset"));
         }
-        let at = times::milliseconds(text).map(Before::Time);
+        let at = times::milliseconds(text).map(TrimPoint::Time);
         at.map_err(|why| format!("expected an offset, end, or a time: {why}"))
     }
 }
 
-impl Before {
+impl TrimPoint {
     /// Resolves the first offset to keep in a partition that holds `start..end`. `at_time` is the
     /// first offset that is not older than the requested time.
-    fn within(self, start: i64, end: i64, at_time: Option<i64>) -> Result<i64, String> {
+    fn resolve(self, start: i64, end: i64, at_time: Option<i64>) -> Result<i64, String> {
         match self {
-            Before::Offset(offset) if offset > end => {
+            TrimPoint::Offset(offset) if offset > end => {
                 times::check_offset(offset, end)?;
                 Err(format!("offset {offset} is beyond the end offset, {end}"))
             }
-            Before::Offset(offset) => Ok(offset.max(start)),
-            Before::End => Ok(end),
+            TrimPoint::Offset(offset) => Ok(offset.max(start)),
+            TrimPoint::End => Ok(end),
             // Records that arrived after the end offset was fetched were not shown to the user, and
             // must stay.
-            Before::Time(_) => Ok(at_time.unwrap_or(end).min(end).max(start)),
+            TrimPoint::Time(_) => Ok(at_time.unwrap_or(end).min(end).max(start)),
         }
     }
 }
 
 /// One partition's state after the deletion, actual or planned.
 #[derive(Debug, Serialize)]
-struct Trimmed {
+struct TrimResult {
     topic: String,
     partition: i32,
     /// The number of offsets deleted, or to be deleted. Compaction leaves gaps, so there may be
@@ -100,14 +100,14 @@ struct Trimmed {
     /// `trimmed`, `unchanged`, `valid` (after a dry run), `kept` (if the user declined) or
     /// `failed`.
     status: &'static str,
-    error: Option<Problem>,
+    error: Option<ErrorDetails>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct AllTrimmed(Vec<Trimmed>);
+struct TrimResults(Vec<TrimResult>);
 
-impl Shown for AllTrimmed {
+impl Printable for TrimResults {
     fn table(&self) -> String {
         let headers = [
             "TOPIC",
@@ -139,7 +139,7 @@ impl Shown for AllTrimmed {
 
 /// The planned deletion in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Cut {
+struct PartitionTrim {
     partition: i32,
     start: i64,
     /// The first offset that stays.
@@ -147,15 +147,15 @@ struct Cut {
     end: i64,
 }
 
-impl Cut {
-    fn shown(self, topic: &str, status: &'static str) -> Trimmed {
+impl PartitionTrim {
+    fn to_result(self, topic: &str, status: &'static str) -> TrimResult {
         // If the user declined, the start offset is unchanged.
         let start = if status == "kept" {
             self.start
         } else {
             self.before
         };
-        Trimmed {
+        TrimResult {
             topic: topic.to_owned(),
             partition: self.partition,
             records: Some(start - self.start),
@@ -172,18 +172,30 @@ impl Cut {
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    let asked = confirm::must_be_able_to_ask(options.yes || options.dry_run, "deleting records");
-    asked.map_err(|no| {
-        no.hint("pass --yes to confirm, or --dry-run to see what would be deleted")
+    let can_prompt =
+        confirm::require_terminal_or_yes(options.yes || options.dry_run, "deleting records");
+    can_prompt.map_err(|failure| {
+        failure.hint("pass --yes to confirm, or --dry-run to see what would be deleted")
     })?;
     let admin = context.connect().await?.admin();
     let topic = &options.name;
     let info = lookup::topic(&admin, topic).await?;
-    may_be_trimmed(&admin, &info).await?;
-    let cuts = cuts(&admin, &chosen(info, &options.partitions)?, options.before).await?;
-    let all = |status| AllTrimmed(cuts.iter().map(|cut| cut.shown(topic, status)).collect());
-    if let Before::Time(at) = options.before {
-        let at = times::shown(at);
+    check_trimmable(&admin, &info).await?;
+    let cuts = plan_trims(
+        &admin,
+        &select_partitions(info, &options.partitions)?,
+        options.before,
+    )
+    .await?;
+    let all = |status| {
+        TrimResults(
+            cuts.iter()
+                .map(|cut| cut.to_result(topic, status))
+                .collect(),
+        )
+    };
+    if let TrimPoint::Time(at) = options.before {
+        let at = times::format_local(at);
         context
             .out
             .note(&format!("selecting records older than {at}"));
@@ -196,20 +208,22 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         }
         return Ok(Exit::Done);
     }
-    if !options.yes && !confirm::agreed(&all("valid").table(), confirm::DELETE)? {
+    if !options.yes && !confirm::prompt(&all("valid").table(), confirm::DELETE)? {
         context.out.show(&all("kept"))?;
         context.out.note("nothing was deleted");
         return Ok(Exit::Failed);
     }
     let what = format!("records of topic {topic:?}");
-    let look = format!("logctl topic offsets {topic}");
+    let offsets_command = format!("logctl topic offsets {topic}");
     let trimmed = trim(context, &admin, topic, &cuts);
-    Interruptible::new().run(&what, &look, trimmed).await
+    Interruptible::new()
+        .run(&what, &offsets_command, trimmed)
+        .await
 }
 
 /// Rejects internal and compact-only topics. Brokers refuse both without an explanation, and the
 /// user should know before confirming.
-async fn may_be_trimmed(admin: &Admin, info: &TopicInfo) -> Result<(), Failure> {
+async fn check_trimmable(admin: &Admin, info: &TopicInfo) -> Result<(), Failure> {
     if info.internal {
         let message = format!(
             "topic {:?} is internal: brokers need its records",
@@ -218,7 +232,10 @@ async fn may_be_trimmed(admin: &Admin, info: &TopicInfo) -> Result<(), Failure> 
         return Err(Failure::new(Exit::Failed, message));
     }
     // If the settings cannot be read, the deletion may still be allowed.
-    let settings = admin.topic_settings(&info.name).await.unwrap_or_default();
+    let settings = admin
+        .describe_topic_configs(&info.name)
+        .await
+        .unwrap_or_default();
     let policy = settings.iter().find(|s| s.name == "cleanup.policy");
     match policy.and_then(|policy| policy.value.as_deref()) {
         Some("compact") => {
@@ -229,8 +246,12 @@ async fn may_be_trimmed(admin: &Admin, info: &TopicInfo) -> Result<(), Failure> 
     }
 }
 
-async fn cuts(admin: &Admin, info: &TopicInfo, before: Before) -> Result<Vec<Cut>, Failure> {
-    if let (Before::Offset(_), 2..) = (before, info.partitions.len()) {
+async fn plan_trims(
+    admin: &Admin,
+    info: &TopicInfo,
+    before: TrimPoint,
+) -> Result<Vec<PartitionTrim>, Failure> {
+    if let (TrimPoint::Offset(_), 2..) = (before, info.partitions.len()) {
         let has = count(info.partitions.len() as u64, "partition");
         let message = format!(
             "an offset means one partition, and {:?} has {has}",
@@ -238,12 +259,12 @@ async fn cuts(admin: &Admin, info: &TopicInfo, before: Before) -> Result<Vec<Cut
         );
         return Err(Failure::usage(message).hint("select the partition with -p N"));
     }
-    let led = led(info);
+    let led = online_partitions(info);
     // The end offsets are fetched first, so that records that arrive later are kept.
-    let ends = of_partitions(admin, &led, OffsetAt::End).await?;
-    let starts = of_partitions(admin, &led, OffsetAt::Start).await?;
+    let ends = fetch_offsets(admin, &led, OffsetAt::End).await?;
+    let starts = fetch_offsets(admin, &led, OffsetAt::Start).await?;
     let at_time = match before {
-        Before::Time(at) => of_partitions(admin, &led, OffsetAt::Timestamp(at)).await?,
+        TrimPoint::Time(at) => fetch_offsets(admin, &led, OffsetAt::Timestamp(at)).await?,
         _ => BTreeMap::new().into_iter().collect(),
     };
     let cut = |partition: i32| {
@@ -254,9 +275,9 @@ async fn cuts(admin: &Admin, info: &TopicInfo, before: Before) -> Result<Vec<Cut
                 return Err(Failure::from(MetadataError::NoLeader { topic, partition }));
             }
         };
-        let before = before.within(start, end.max(start), at_time.get(&partition).copied());
+        let before = before.resolve(start, end.max(start), at_time.get(&partition).copied());
         let name = &info.name;
-        Ok(Cut {
+        Ok(PartitionTrim {
             partition,
             start,
             before: before
@@ -266,7 +287,7 @@ async fn cuts(admin: &Admin, info: &TopicInfo, before: Before) -> Result<Vec<Cut
     };
     info.partitions
         .iter()
-        .map(|place| cut(place.index))
+        .map(|partition_info| cut(partition_info.index))
         .collect()
 }
 
@@ -274,19 +295,19 @@ async fn trim(
     context: &Context,
     admin: &Admin,
     topic: &str,
-    cuts: &[Cut],
+    cuts: &[PartitionTrim],
 ) -> Result<Exit, Failure> {
-    let going = cuts.iter().filter(|cut| cut.before > cut.start);
-    let before = going.map(|cut| (cut.partition, cut.before)).collect();
+    let non_empty = cuts.iter().filter(|cut| cut.before > cut.start);
+    let before = non_empty.map(|cut| (cut.partition, cut.before)).collect();
     let deleted = admin.delete_records(topic, &before).await?;
     let mut deleted: BTreeMap<_, _> = deleted
         .into_iter()
         .map(|d| (d.partition, d.start))
         .collect();
-    let mut tally = Tally::default();
+    let mut tally = ExitSummary::default();
     let mut all = Vec::new();
     for cut in cuts {
-        let shown = cut.shown(topic, "trimmed");
+        let shown = cut.to_result(topic, "trimmed");
         let failure = match deleted.remove(&cut.partition) {
             Some(Err(error)) if error.kafka_code() == Some(ErrorCode::PolicyViolation) => {
                 Failure::from(error).hint(ONLY_COMPACTED)
@@ -294,8 +315,8 @@ async fn trim(
             Some(Err(error)) => error.into(),
             // Others may have deleted more meanwhile.
             Some(Ok(start)) => {
-                tally.done();
-                all.push(Trimmed {
+                tally.record_success();
+                all.push(TrimResult {
                     start_offset: Some(start),
                     ..shown
                 });
@@ -306,16 +327,16 @@ async fn trim(
                 continue;
             }
         };
-        tally.failed(context.out.fail(&failure));
-        all.push(Trimmed {
+        tally.record_failure(context.out.fail(&failure));
+        all.push(TrimResult {
             records: None,
             start_offset: None,
             status: "failed",
-            error: Problem::of(&failure),
+            error: ErrorDetails::from_failure(&failure),
             ..shown
         });
     }
-    context.out.show(&AllTrimmed(all))?;
+    context.out.show(&TrimResults(all))?;
     Ok(tally.exit())
 }
 
@@ -325,26 +346,26 @@ mod tests {
 
     #[test]
     fn a_limit_is_an_offset_a_time_or_the_end() {
-        let seen = |text: &str| text.parse::<Before>();
-        assert_eq!(seen("end"), Ok(Before::End));
-        assert_eq!(seen("42"), Ok(Before::Offset(42)));
-        assert_eq!(seen("@1700000000"), Ok(Before::Time(1_700_000_000_000)));
-        assert!(matches!(seen("-7d"), Ok(Before::Time(_))));
+        let seen = |text: &str| text.parse::<TrimPoint>();
+        assert_eq!(seen("end"), Ok(TrimPoint::End));
+        assert_eq!(seen("42"), Ok(TrimPoint::Offset(42)));
+        assert_eq!(seen("@1700000000"), Ok(TrimPoint::Time(1_700_000_000_000)));
+        assert!(matches!(seen("-7d"), Ok(TrimPoint::Time(_))));
         for wrong in ["", "-5", "start", "soon", "99999999999999999999"] {
             assert!(seen(wrong).is_err(), "{wrong:?}");
         }
     }
 
     #[test]
-    fn what_is_kept_begins_where_it_began() {
-        let cut = Cut {
+    fn a_declined_trim_keeps_the_start_offset() {
+        let cut = PartitionTrim {
             partition: 0,
             start: 10,
             before: 15,
             end: 20,
         };
         let seen = |status| {
-            let shown = cut.shown("t", status);
+            let shown = cut.to_result("t", status);
             (shown.records, shown.start_offset, shown.status)
         };
         assert_eq!(seen("valid"), (Some(5), Some(15), "valid"));
@@ -352,14 +373,18 @@ mod tests {
     }
 
     #[test]
-    fn never_more_goes_than_was_there_when_it_was_shown() {
-        let seen = |before: Before, at_time| before.within(10, 20, at_time);
-        assert_eq!(seen(Before::End, None), Ok(20));
-        assert_eq!(seen(Before::Offset(15), None), Ok(15));
-        assert_eq!(seen(Before::Offset(3), None), Ok(10));
-        assert!(seen(Before::Offset(21), None).unwrap_err().contains("20"));
-        assert_eq!(seen(Before::Time(0), Some(12)), Ok(12));
-        assert_eq!(seen(Before::Time(0), None), Ok(20));
-        assert_eq!(seen(Before::Time(0), Some(25)), Ok(20));
+    fn no_more_is_deleted_than_was_shown() {
+        let seen = |before: TrimPoint, at_time| before.resolve(10, 20, at_time);
+        assert_eq!(seen(TrimPoint::End, None), Ok(20));
+        assert_eq!(seen(TrimPoint::Offset(15), None), Ok(15));
+        assert_eq!(seen(TrimPoint::Offset(3), None), Ok(10));
+        assert!(
+            seen(TrimPoint::Offset(21), None)
+                .unwrap_err()
+                .contains("20")
+        );
+        assert_eq!(seen(TrimPoint::Time(0), Some(12)), Ok(12));
+        assert_eq!(seen(TrimPoint::Time(0), None), Ok(20));
+        assert_eq!(seen(TrimPoint::Time(0), Some(25)), Ok(20));
     }
 }

@@ -21,7 +21,7 @@ use crate::interrupt::Interruptible;
 use crate::zookeeper::if_exists;
 
 #[derive(Debug, Args)]
-pub struct Set {
+pub struct SetOptions {
     /// The node's absolute path
     #[arg(value_parser = args::node_path)]
     path: String,
@@ -46,7 +46,7 @@ pub struct Set {
 }
 
 #[derive(Debug, Args)]
-pub struct Delete {
+pub struct DeleteOptions {
     /// The node's absolute path
     #[arg(value_parser = args::node_path)]
     path: String,
@@ -97,7 +97,11 @@ pub async fn create_parents(session: &Session, path: &str) -> Result<(), Error> 
     Ok(())
 }
 
-pub async fn set(context: &Context, session: &Session, options: Set) -> Result<Exit, Failure> {
+pub async fn set(
+    context: &Context,
+    session: &Session,
+    options: SetOptions,
+) -> Result<Exit, Failure> {
     let path = &options.path;
     let data = Bytes::from(match &options.file {
         Some(file) => read_data(file, options.limit.bytes())?,
@@ -132,7 +136,7 @@ pub async fn set(context: &Context, session: &Session, options: Set) -> Result<E
     Ok(Exit::Done)
 }
 
-impl Delete {
+impl DeleteOptions {
     pub fn validate(&self) -> Result<(), Failure> {
         if self.path == "/" || walk::is_reserved(&self.path) {
             return Err(Failure::usage(format!(
@@ -140,7 +144,7 @@ impl Delete {
                 self.path
             )));
         }
-        confirm::must_be_able_to_ask(self.yes, "deleting")
+        confirm::require_terminal_or_yes(self.yes, "deleting")
     }
 }
 
@@ -148,7 +152,7 @@ impl Delete {
 pub async fn delete(
     context: &Context,
     session: &Session,
-    options: Delete,
+    options: DeleteOptions,
 ) -> Result<Exit, Failure> {
     let path = &options.path;
     let depth = if options.recursive { usize::MAX } else { 0 };
@@ -159,7 +163,7 @@ pub async fn delete(
         return Err(failure.hint("pass --recursive to delete them too"));
     }
     let total = count(levels.iter().flatten().count() as u64, "node");
-    if !options.yes && !confirm::agreed(&format!("{path:?}: {total}\n"), confirm::DELETE)? {
+    if !options.yes && !confirm::prompt(&format!("{path:?}: {total}\n"), confirm::DELETE)? {
         context.out.note("nothing was deleted");
         return Ok(Exit::Failed);
     }
@@ -175,8 +179,10 @@ pub async fn delete(
         }
         Ok(deleted)
     };
-    let look = format!("logctl tree ls {path}");
-    let deleted = Interruptible::new().run(path, &look, change).await?;
+    let list_command = format!("logctl tree ls {path}");
+    let deleted = Interruptible::new()
+        .run(path, &list_command, change)
+        .await?;
     context
         .out
         .note(&format!("deleted {}", count(deleted, "node")));

@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, count};
+use logctl_common::output::{Printable, Table, count};
 use logctl_common::{args, confirm};
 use logd_client_core::Tls;
 use logd_client_core::coordination::{
@@ -80,7 +80,7 @@ impl Source {
 }
 
 #[derive(Debug, Default, Serialize)]
-struct Summary {
+struct CopySummary {
     created: u64,
     updated: u64,
     unchanged: u64,
@@ -89,7 +89,7 @@ struct Summary {
     failed: u64,
 }
 
-impl Shown for Summary {
+impl Printable for CopySummary {
     fn table(&self) -> String {
         let mut table = Table::new(&[">CREATED", ">UPDATED", ">UNCHANGED", ">SKIPPED", ">FAILED"]);
         let counts = [
@@ -104,7 +104,7 @@ impl Shown for Summary {
     }
 }
 
-enum Copied {
+enum CopyOutcome {
     Created,
     Updated,
     Unchanged,
@@ -112,7 +112,7 @@ enum Copied {
 }
 
 /// What is left to do for a node after its descendants are copied.
-struct Pending {
+struct DeferredUpdate {
     path: String,
     counter: u32,
     acl: Option<Vec<NodeAcl>>,
@@ -232,11 +232,11 @@ impl Copier<'_> {
                 .hint("copy to another path, or pass --skip-root-data"));
         }
         if !options.yes && self.is_occupied().await? {
-            confirm::must_be_able_to_ask(
+            confirm::require_terminal_or_yes(
                 false,
                 "copying to a destination that has contents or an ACL",
             )?;
-            if !confirm::agreed(
+            if !confirm::prompt(
                 &format!("{to:?} has contents or an ACL.\n"),
                 "Overwrite nodes that differ?",
             )? {
@@ -245,9 +245,9 @@ impl Copier<'_> {
             }
         }
         let levels = walk::levels(self.source, from, usize::MAX).await?;
-        let look = format!("logctl tree ls -r {to}");
+        let list_command = format!("logctl tree ls -r {to}");
         let summary = Interruptible::new()
-            .run(to, &look, self.copy(context, &levels))
+            .run(to, &list_command, self.copy(context, &levels))
             .await?;
         context.out.show(&summary)?;
         context.out.note("versions, zxids and times were not preserved; containers and TTL nodes are now persistent");
@@ -279,12 +279,12 @@ impl Copier<'_> {
         }
     }
 
-    async fn copy(&self, context: &Context, levels: &[Vec<Entry>]) -> Result<Summary, Failure> {
-        let progress = match context.out.is_watched() {
+    async fn copy(&self, context: &Context, levels: &[Vec<Entry>]) -> Result<CopySummary, Failure> {
+        let progress = match context.out.shows_progress() {
             true => ProgressBar::new(levels.iter().map(|level| level.len() as u64).sum()),
             false => ProgressBar::hidden(),
         };
-        let mut summary = Summary::default();
+        let mut summary = CopySummary::default();
         let fail = |failed: &mut u64, error| match error {
             CopyError::Fatal(error) => {
                 Err(Failure::from(error).hint("the copy is incomplete; it can be repeated"))
@@ -310,10 +310,10 @@ impl Copier<'_> {
                     Ok((copied, rest)) => {
                         pending.extend(rest);
                         *match copied {
-                            Copied::Created => &mut summary.created,
-                            Copied::Updated => &mut summary.updated,
-                            Copied::Unchanged => &mut summary.unchanged,
-                            Copied::Skipped => &mut summary.skipped,
+                            CopyOutcome::Created => &mut summary.created,
+                            CopyOutcome::Updated => &mut summary.updated,
+                            CopyOutcome::Unchanged => &mut summary.unchanged,
+                            CopyOutcome::Skipped => &mut summary.skipped,
                         } += 1;
                     }
                     Err(error) => {
@@ -337,9 +337,12 @@ impl Copier<'_> {
         Ok(summary)
     }
 
-    async fn copy_node(&self, entry: &Entry) -> Result<(Copied, Option<Pending>), CopyError> {
+    async fn copy_node(
+        &self,
+        entry: &Entry,
+    ) -> Result<(CopyOutcome, Option<DeferredUpdate>), CopyError> {
         let path = self.destination_path(entry);
-        let mut pending = Pending {
+        let mut pending = DeferredUpdate {
             path: path.clone(),
             counter: entry.stat.as_ref().map_or(0, sequence_counter),
             acl: None,
@@ -347,7 +350,7 @@ impl Copier<'_> {
         // The root's data and ACL stay as they are, so a copy cannot change the access to the whole
         // tree.
         if path == "/" {
-            return Ok((Copied::Unchanged, Some(pending)));
+            return Ok((CopyOutcome::Unchanged, Some(pending)));
         }
         if walk::is_reserved(&path) {
             return Err(CopyError::Node(format!(
@@ -357,7 +360,7 @@ impl Copier<'_> {
         let read = tokio::try_join!(self.source.get(&entry.path), self.source.acl(&entry.path));
         let found = if_exists(read).map_err(CopyError::at("source"))?;
         let Some((node, acl)) = found.filter(|(node, _)| node.stat.ephemeral_owner == 0) else {
-            return Ok((Copied::Skipped, None));
+            return Ok((CopyOutcome::Skipped, None));
         };
         if acl
             .iter()
@@ -386,7 +389,7 @@ impl Copier<'_> {
                 } else {
                     create(acl.clone()).await?;
                 }
-                Copied::Created
+                CopyOutcome::Created
             }
             Some(existing) if existing.stat.ephemeral_owner != 0 => {
                 return Err(CopyError::Node(format!(
@@ -411,8 +414,8 @@ impl Copier<'_> {
                     };
                 }
                 match data_differs || acl_differs {
-                    true => Copied::Updated,
-                    false => Copied::Unchanged,
+                    true => CopyOutcome::Updated,
+                    false => CopyOutcome::Unchanged,
                 }
             }
         };
@@ -422,7 +425,7 @@ impl Copier<'_> {
         ))
     }
 
-    async fn finish(&self, context: &Context, node: Pending) -> Result<(), Error> {
+    async fn finish(&self, context: &Context, node: DeferredUpdate) -> Result<(), Error> {
         self.advance_counter(context, &node.path, node.counter)
             .await?;
         if let Some(acl) = node.acl {

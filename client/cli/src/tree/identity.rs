@@ -25,7 +25,7 @@ pub fn add(
     // A tree without protected parents can be copied without any identity.
     if !has_digest
         && !file.exists()
-        && let Err(Failure::Told { message, .. }) = create(&file)
+        && let Err(Failure::Reported { message, .. }) = create(&file)
     {
         context.out.note(&format!(
             "protected nodes need --digest-file or a writable XDG_STATE_HOME: {message}"

@@ -18,16 +18,16 @@ use crate::zookeeper;
 pub enum Action {
     /// List a node's children
     #[command(visible_alias = "list")]
-    Ls(read::List),
+    Ls(read::ListOptions),
     /// Print a node's data
-    Get(read::Get),
+    Get(read::GetOptions),
     /// Set a node's data, creating the node if necessary
-    Set(change::Set),
+    Set(change::SetOptions),
     /// Delete a node
     #[command(visible_alias = "rm")]
-    Delete(change::Delete),
+    Delete(change::DeleteOptions),
     /// Print changes to a node and its descendants as they happen
-    Watch(read::Watch),
+    Watch(read::WatchOptions),
     /// Copy nodes from a ZooKeeper ensemble or another logd cluster
     ///
     /// Copies data and ACLs, and advances sequence counters, so that new sequential nodes continue the numbering.

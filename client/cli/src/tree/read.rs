@@ -7,7 +7,7 @@ use clap::Args;
 use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{self, Format, Shown, Table, or_dash};
+use logctl_common::output::{self, Format, Printable, Table, or_dash};
 use logctl_common::signals::{Signals, reader_gone};
 use logctl_common::terminal;
 use logd_client_core::coordination::{EventKind, NodeAcl, Session, Stat};
@@ -18,7 +18,7 @@ use super::walk;
 use crate::zookeeper::{self, if_exists};
 
 #[derive(Debug, Args)]
-pub struct List {
+pub struct ListOptions {
     /// The node's absolute path
     #[arg(default_value = "/", value_parser = args::node_path)]
     path: String,
@@ -28,7 +28,7 @@ pub struct List {
 }
 
 #[derive(Debug, Args)]
-pub struct Get {
+pub struct GetOptions {
     /// The node's absolute path
     #[arg(value_parser = args::node_path)]
     path: String,
@@ -41,7 +41,7 @@ pub struct Get {
 }
 
 #[derive(Debug, Args)]
-pub struct Watch {
+pub struct WatchOptions {
     /// The node's absolute path; the node need not exist
     #[arg(value_parser = args::node_path)]
     path: String,
@@ -85,7 +85,7 @@ impl From<Stat> for StatRow {
 
 /// The server's own nodes have the time 0.
 fn time(milliseconds: i64) -> Option<String> {
-    (milliseconds != 0).then(|| times::shown(milliseconds))
+    (milliseconds != 0).then(|| times::format_local(milliseconds))
 }
 
 #[derive(Debug, Serialize)]
@@ -99,7 +99,7 @@ struct ListRow {
 #[serde(transparent)]
 struct Listing(Vec<ListRow>);
 
-impl Shown for Listing {
+impl Printable for Listing {
     fn table(&self) -> String {
         let mut table = Table::new(&[
             "PATH",
@@ -124,7 +124,11 @@ impl Shown for Listing {
     }
 }
 
-pub async fn list(context: &Context, session: &Session, options: List) -> Result<Exit, Failure> {
+pub async fn list(
+    context: &Context,
+    session: &Session,
+    options: ListOptions,
+) -> Result<Exit, Failure> {
     // The walk tolerates unreadable nodes, but the one that the user named has to be readable.
     if_exists(session.children(&options.path).await)?;
     let depth = if options.recursive { usize::MAX } else { 1 };
@@ -163,7 +167,7 @@ struct NodeDetails {
     acl: Vec<String>,
 }
 
-impl Shown for NodeDetails {
+impl Printable for NodeDetails {
     fn table(&self) -> String {
         let stat = &self.stat;
         let mut table = Table::new(&["FIELD", "VALUE"]);
@@ -189,7 +193,11 @@ impl Shown for NodeDetails {
     }
 }
 
-pub async fn get(context: &Context, session: &Session, options: Get) -> Result<Exit, Failure> {
+pub async fn get(
+    context: &Context,
+    session: &Session,
+    options: GetOptions,
+) -> Result<Exit, Failure> {
     let path = options.path;
     let node = if_exists(session.get(&path).await)?.ok_or_else(|| walk::not_found(&path))?;
     if context.out.format == Format::Table && !options.stat {
@@ -229,7 +237,11 @@ pub async fn get(context: &Context, session: &Session, options: Get) -> Result<E
     Ok(Exit::Done)
 }
 
-pub async fn watch(context: &Context, session: &Session, options: Watch) -> Result<Exit, Failure> {
+pub async fn watch(
+    context: &Context,
+    session: &Session,
+    options: WatchOptions,
+) -> Result<Exit, Failure> {
     let mut signals = Signals::listen();
     let mut reader_gone = std::pin::pin!(reader_gone());
     let mut events = session.watch_tree(&options.path).await?;

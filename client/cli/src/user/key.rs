@@ -4,14 +4,14 @@
 
 use clap::Subcommand;
 use logctl_common::context::Context;
-use logctl_common::failure::{Exit, Failure, Tally};
-use logctl_common::output::{Shown, Table};
+use logctl_common::failure::{Exit, ExitSummary, Failure};
+use logctl_common::output::{Printable, Table};
 use logd_client_tools::inspect::times;
 use logd_proto::rpc::s3 as api;
 use serde::Serialize;
 use tonic::Code;
 
-use crate::operator::{Operator, Refused, Rpc};
+use crate::operator::{OperatorClient, RpcError, RpcOptions};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -62,7 +62,7 @@ struct NewAccessKey {
     secret_access_key: String,
 }
 
-impl Shown for NewAccessKey {
+impl Printable for NewAccessKey {
     /// The format of an environment file.
     fn table(&self) -> String {
         format!(
@@ -76,11 +76,11 @@ impl Shown for NewAccessKey {
 #[serde(transparent)]
 struct AccessKeys(Vec<AccessKey>);
 
-impl Shown for AccessKeys {
+impl Printable for AccessKeys {
     fn table(&self) -> String {
         let mut table = Table::new(&["ACCESS-KEY-ID", "USER", "CREATED"]);
         for key in &self.0 {
-            let created = times::shown_in_seconds(key.created_at);
+            let created = times::format_local_seconds(key.created_at);
             table.row([key.access_key_id.clone(), key.user.clone(), created]);
         }
         table.render()
@@ -89,12 +89,12 @@ impl Shown for AccessKeys {
 
 /// Returns the new key and its secret.
 pub async fn create(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     user: &str,
-) -> Result<(api::AccessKey, String), Refused> {
+) -> Result<(api::AccessKey, String), RpcError> {
     let what = format!("access key for {user:?}");
     let user = user.to_owned();
-    let created = operator.ask_s3(&what, |mut client| async move {
+    let created = operator.call_s3(&what, |mut client| async move {
         let request = api::CreateAccessKeyRequest { user };
         client.create_access_key(request).await
     });
@@ -104,21 +104,21 @@ pub async fn create(
 
 /// Lists the keys of one user, or of all.
 pub async fn list(
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     user: Option<&str>,
-) -> Result<Vec<api::AccessKey>, Refused> {
+) -> Result<Vec<api::AccessKey>, RpcError> {
     let user = user.unwrap_or_default().to_owned();
-    let listed = operator.ask_s3("access keys", |mut client| async move {
+    let listed = operator.call_s3("access keys", |mut client| async move {
         let request = api::ListAccessKeysRequest { user };
         client.list_access_keys(request).await
     });
     Ok(listed.await?.keys)
 }
 
-async fn delete(operator: &mut Operator, id: &str) -> Result<AccessKey, Failure> {
+async fn delete(operator: &mut OperatorClient, id: &str) -> Result<AccessKey, Failure> {
     let access_key_id = id.to_owned();
     let what = format!("access key {id:?}");
-    let deleted = operator.ask_s3(&what, |mut client| async move {
+    let deleted = operator.call_s3(&what, |mut client| async move {
         let request = api::DeleteAccessKeyRequest { access_key_id };
         client.delete_access_key(request).await
     });
@@ -131,8 +131,8 @@ async fn delete(operator: &mut Operator, id: &str) -> Result<AccessKey, Failure>
     }
 }
 
-pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let mut operator = Operator::new(context, rpc);
+pub async fn run(context: &Context, rpc: RpcOptions, action: Action) -> Result<Exit, Failure> {
+    let mut operator = OperatorClient::new(context, rpc);
     match action {
         Action::Create { user } => {
             let (key, secret_access_key) = create(&mut operator, &user).await?;
@@ -153,16 +153,16 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
             Ok(Exit::Done)
         }
         Action::Delete { ids } => {
-            let (mut deleted, mut tally) = (Vec::new(), Tally::default());
+            let (mut deleted, mut tally) = (Vec::new(), ExitSummary::default());
             for id in &ids {
                 match delete(&mut operator, id).await {
                     Ok(key) => {
                         let note = format!("deleted {id} of {}", key.user.escape_debug());
                         context.out.note(&note);
                         deleted.push(key);
-                        tally.done();
+                        tally.record_success();
                     }
-                    Err(failure) => tally.failed(context.out.fail(&failure)),
+                    Err(failure) => tally.record_failure(context.out.fail(&failure)),
                 }
             }
             context.out.show_json(&deleted)?;

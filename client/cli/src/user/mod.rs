@@ -11,12 +11,12 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table};
+use logctl_common::output::{Printable, Table};
 use logctl_common::password;
 use logd_client_core::Mechanism;
 use serde::Serialize;
 
-use crate::operator::Rpc;
+use crate::operator::RpcOptions;
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -29,7 +29,7 @@ pub enum Action {
         new_password_file: Option<PathBuf>,
     },
     /// Copy Kafka's stored SCRAM credentials, so that its users keep their passwords
-    Import(import::Import),
+    Import(import::ImportOptions),
     /// List users
     #[command(visible_alias = "ls")]
     List,
@@ -43,7 +43,7 @@ pub enum Action {
     /// Create, list and delete access keys for the S3 endpoint
     Key {
         #[command(flatten)]
-        rpc: Rpc,
+        rpc: RpcOptions,
         #[command(subcommand)]
         action: key::Action,
     },
@@ -66,7 +66,7 @@ struct UserChange<'a> {
     status: &'static str,
 }
 
-impl Shown for Users {
+impl Printable for Users {
     fn table(&self) -> String {
         let mut table = Table::new(&["USER", "MECHANISMS"]);
         for user in &self.0 {
@@ -84,10 +84,10 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         } => {
             let password = match new_password_file {
                 Some(file) => password::from_file(&file)?,
-                None => typed_twice(&user)?,
+                None => prompt_twice(&user)?,
             };
             let admin = context.connect().await?.admin();
-            admin.set_user(&user, &password).await?;
+            admin.upsert_user(&user, &password).await?;
             context.out.show_json(&UserChange {
                 user: &user,
                 status: "set",
@@ -100,7 +100,13 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         Action::Key { rpc, action } => return key::run(context, rpc, action).await,
         Action::Import(import) => return import::run(context, import).await,
         Action::List => {
-            let users = context.connect().await?.admin().users().await?.into_iter();
+            let users = context
+                .connect()
+                .await?
+                .admin()
+                .list_users()
+                .await?
+                .into_iter();
             let users = users.map(|user| User {
                 user: user.name,
                 mechanisms: user.mechanisms.into_iter().map(Mechanism::name).collect(),
@@ -132,10 +138,10 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn typed_twice(user: &str) -> Result<Vec<u8>, Failure> {
-    let ask = |prompt: &str| password::asked(prompt, "--new-password-file");
-    let once = ask(user)?;
-    match ask(&format!("{user}, again"))? == once {
+fn prompt_twice(user: &str) -> Result<Vec<u8>, Failure> {
+    let read_password = |prompt: &str| password::prompt(prompt, "--new-password-file");
+    let once = read_password(user)?;
+    match read_password(&format!("{user}, again"))? == once {
         true => Ok(once),
         false => Err(Failure::usage("the passwords do not match")),
     }

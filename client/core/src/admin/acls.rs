@@ -7,7 +7,7 @@ use logd_proto::messages::describe_acls_response::DescribeAclsResource;
 use logd_proto::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
 use super::Admin;
-use crate::cluster::cap;
+use crate::cluster::max_version;
 use crate::error::AdminError;
 
 macro_rules! words {
@@ -149,13 +149,13 @@ impl Admin {
     ///
     /// # Errors
     /// Returns [`ErrorCode::SecurityDisabled`](crate::ErrorCode::SecurityDisabled) if authorization is disabled.
-    pub async fn acls(&self) -> Result<Vec<Acl>, AdminError> {
-        self.describe_acls(&mut Vec::new()).await
+    pub async fn describe_acls(&self) -> Result<Vec<Acl>, AdminError> {
+        self.describe_known_acls(&mut Vec::new()).await
     }
 
     /// Like [`describe_acls`](Admin::describe_acls), and adds to `omitted` a description of each
     /// ACL that it leaves out.
-    pub(crate) async fn describe_acls(
+    pub(crate) async fn describe_known_acls(
         &self,
         omitted: &mut Vec<String>,
     ) -> Result<Vec<Acl>, AdminError> {
@@ -168,13 +168,13 @@ impl Admin {
             operation: ANY,
             permission_type: ANY,
         });
-        let ask = || async {
-            let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
-            let why = response.error_message.as_deref();
-            AdminError::check("ACLs", response.error_code, why)?;
+        let attempt = || async {
+            let response = self.cluster.call_any(&request, max_version::NEWEST).await?;
+            let error_message = response.error_message.as_deref();
+            AdminError::check("ACLs", response.error_code, error_message)?;
             Ok::<_, AdminError>(response.resources)
         };
-        Ok(known_acls(&self.cluster.retrying(ask).await?, omitted))
+        Ok(known_acls(&self.cluster.retrying(attempt).await?, omitted))
     }
 
     /// Creates ACLs. An ACL that already exists is not an error.
@@ -197,10 +197,10 @@ impl Admin {
             creations: creations.collect(),
         });
         let create = || async {
-            let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
+            let response = self.cluster.call_any(&request, max_version::NEWEST).await?;
             for (acl, result) in acls.iter().zip(&response.results) {
-                let why = result.error_message.as_deref();
-                AdminError::check(&subject(acl), result.error_code, why)?;
+                let error_message = result.error_message.as_deref();
+                AdminError::check(&subject(acl), result.error_code, error_message)?;
             }
             Ok(())
         };
@@ -227,10 +227,10 @@ impl Admin {
             filters: filters.collect(),
         });
         let delete = || async {
-            let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
+            let response = self.cluster.call_any(&request, max_version::NEWEST).await?;
             for (acl, result) in acls.iter().zip(&response.filter_results) {
-                let why = result.error_message.as_deref();
-                AdminError::check(&subject(acl), result.error_code, why)?;
+                let error_message = result.error_message.as_deref();
+                AdminError::check(&subject(acl), result.error_code, error_message)?;
             }
             Ok(())
         };

@@ -10,7 +10,7 @@ use logd_proto::messages::{
 use logd_proto::{ErrorCode, message};
 
 use super::Admin;
-use crate::cluster::{BrokerInfo, Purpose, cap};
+use crate::cluster::{BrokerInfo, Purpose, max_version};
 use crate::connection::Connection;
 use crate::consumer::group::assignment;
 use crate::error::{AdminError, RequestError};
@@ -122,21 +122,23 @@ impl Admin {
         self.describe_cluster().await?;
         let mut groups = Vec::new();
         for broker in self.cluster.brokers() {
-            let list = || self.list_groups_of(&broker);
+            let list = || self.list_groups_on_broker(&broker);
             groups.extend(self.cluster.retrying(list).await?);
         }
         groups.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(groups)
     }
 
-    pub(crate) async fn list_groups_of(
+    pub(crate) async fn list_groups_on_broker(
         &self,
         broker: &BrokerInfo,
     ) -> Result<Vec<GroupListing>, AdminError> {
         let connection = self.cluster.connection(broker.id, Purpose::General).await?;
         let timeout = self.cluster.settings.request_timeout;
         let request = ListGroupsRequest::default();
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         AdminError::check(&broker.addr, response.error_code, None)?;
         let groups = response.groups.into_iter().map(|group| GroupListing {
             group_type: GroupType::from_wire(&group.group_type),
@@ -158,7 +160,7 @@ impl Admin {
     }
 
     async fn describe_group_once(&self, id: &str) -> Result<GroupDescription, AdminError> {
-        let coordinator = self.cluster.coordinator(id).await?;
+        let coordinator = self.cluster.group_coordinator(id).await?;
         let connection = self.cluster.connection_to(&coordinator, Purpose::General);
         let connection = connection.await?;
         let mut group = self.describe_consumer_group(&connection, id).await?;
@@ -193,7 +195,10 @@ impl Admin {
             group_ids: vec![id.into()]
         });
         let timeout = self.cluster.settings.request_timeout;
-        let response = match connection.call(&request, cap::NEWEST, timeout).await {
+        let response = match connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await
+        {
             Err(RequestError::Unsupported { .. }) => return Ok(None),
             response => response?,
         };
@@ -221,7 +226,9 @@ impl Admin {
             groups: vec![id.into()]
         });
         let timeout = self.cluster.settings.request_timeout;
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         let subject = format!("group {id:?}");
         let Some(group) = response.groups.into_iter().next() else {
             return Err(AdminError::Missing { subject });

@@ -17,7 +17,7 @@ use logd_proto::messages::{
 use logd_proto::{ErrorCode, message};
 
 use super::{Admin, CommittedOffset};
-use crate::cluster::{Purpose, cap};
+use crate::cluster::{Purpose, max_version};
 use crate::error::{AdminError, RefusedOffset};
 
 impl Admin {
@@ -30,15 +30,15 @@ impl Admin {
     /// # Errors
     /// Returns [`ErrorCode::UnknownMemberId`] if the group has members, because only they may commit, and
     /// [`AdminError::Offsets`] if some partitions were rejected, for example because their topic was deleted.
-    pub async fn set_group_offsets(
+    pub async fn alter_group_offsets(
         &self,
         id: &str,
         offsets: &[CommittedOffset],
     ) -> Result<(), AdminError> {
-        self.set_group_offsets_with_epoch(id, offsets, -1).await
+        self.alter_group_offsets_with_epoch(id, offsets, -1).await
     }
 
-    pub(crate) async fn set_group_offsets_with_epoch(
+    pub(crate) async fn alter_group_offsets_with_epoch(
         &self,
         id: &str,
         offsets: &[CommittedOffset],
@@ -69,7 +69,7 @@ impl Admin {
         });
         let commit = || async {
             let response = self
-                .ask_coordinator(id, &request, cap::OFFSET_COMMIT)
+                .call_coordinator(id, &request, max_version::OFFSET_COMMIT)
                 .await?;
             let topics = response.topics.into_iter();
             let codes = topics.flat_map(|topic| {
@@ -84,7 +84,7 @@ impl Admin {
             .iter()
             .map(|at| (at.topic.clone(), at.partition, at.offset))
             .collect();
-        self.or_in_share_group(id, committed, starts).await
+        self.fall_back_to_share_group(id, committed, starts).await
     }
 
     /// Deletes an empty group and its committed offsets.
@@ -100,7 +100,9 @@ impl Admin {
             groups_names: vec![id.into()],
         });
         let delete = || async {
-            let response = self.ask_coordinator(id, &request, cap::NEWEST).await?;
+            let response = self
+                .call_coordinator(id, &request, max_version::NEWEST)
+                .await?;
             let subject = subject(id);
             let Some(result) = response.results.first() else {
                 return Err(AdminError::Missing { subject });
@@ -141,7 +143,9 @@ impl Admin {
             topics: topics.collect(),
         });
         let delete = || async {
-            let response = self.ask_coordinator(id, &request, cap::NEWEST).await?;
+            let response = self
+                .call_coordinator(id, &request, max_version::NEWEST)
+                .await?;
             AdminError::check(&subject(id), response.error_code, None)?;
             let topics = response.topics.into_iter();
             let codes = topics.flat_map(|topic| {
@@ -156,11 +160,11 @@ impl Admin {
             .iter()
             .map(|(topic, index)| (topic.clone(), *index, -1))
             .collect();
-        self.or_in_share_group(id, deleted, starts).await
+        self.fall_back_to_share_group(id, deleted, starts).await
     }
 
     /// If `outcome` says that there is no such consumer group, sets the start offsets of a share group instead.
-    async fn or_in_share_group(
+    async fn fall_back_to_share_group(
         &self,
         id: &str,
         outcome: Result<(), AdminError>,
@@ -173,7 +177,7 @@ impl Admin {
             return outcome;
         }
         let alter = || async {
-            let coordinator = self.cluster.coordinator(id).await?;
+            let coordinator = self.cluster.group_coordinator(id).await?;
             let connection = self
                 .cluster
                 .connection_to(&coordinator, Purpose::General)
@@ -188,13 +192,13 @@ impl Admin {
 
     /// Looks up the coordinator on each call, because another broker may have taken over after a
     /// failure.
-    async fn ask_coordinator<R: RequestResponsePair>(
+    async fn call_coordinator<R: RequestResponsePair>(
         &self,
         group: &str,
         request: &R,
         cap: i16,
     ) -> Result<R::Response, AdminError> {
-        let coordinator = self.cluster.coordinator(group).await?;
+        let coordinator = self.cluster.group_coordinator(group).await?;
         let connection = self.cluster.connection_to(&coordinator, Purpose::General);
         let timeout = self.cluster.settings.request_timeout;
         Ok(connection.await?.call(request, cap, timeout).await?)
@@ -207,7 +211,7 @@ fn subject(group: &str) -> String {
 
 /// Whether an error code concerns one partition. Any other code concerns the group, and brokers
 /// repeat it for each partition.
-fn is_of_partition(code: ErrorCode) -> bool {
+fn is_partition_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::UnknownTopicOrPartition
@@ -225,7 +229,7 @@ fn check_offsets(
     for (topic, partition, code) in codes {
         match ErrorCode::from_code(code) {
             ErrorCode::None => {}
-            code if is_of_partition(code) => refused.push(RefusedOffset {
+            code if is_partition_error(code) => refused.push(RefusedOffset {
                 topic,
                 partition,
                 code,
@@ -246,7 +250,7 @@ fn check_offsets(
 mod tests {
     use super::*;
 
-    fn seen(codes: &[ErrorCode]) -> Result<(), AdminError> {
+    fn check_codes(codes: &[ErrorCode]) -> Result<(), AdminError> {
         let partitions = codes.iter().zip(0..);
         check_offsets(
             "g",
@@ -255,16 +259,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_for_one_partition_is_told_apart_from_what_the_group_refuses() {
-        assert!(seen(&[ErrorCode::None, ErrorCode::None]).is_ok());
-        let partly = seen(&[ErrorCode::None, ErrorCode::UnknownTopicOrPartition]).unwrap_err();
+    fn partition_errors_are_distinguished_from_group_errors() {
+        assert!(check_codes(&[ErrorCode::None, ErrorCode::None]).is_ok());
+        let partly =
+            check_codes(&[ErrorCode::None, ErrorCode::UnknownTopicOrPartition]).unwrap_err();
         assert!(
             !partly.is_retriable(),
             "the others are done: nothing is left to repeat"
         );
         let expected = "group \"g\": t/1: UNKNOWN_TOPIC_OR_PARTITION (3)";
         assert_eq!(partly.to_string(), expected);
-        let moved = seen(&[ErrorCode::NotCoordinator, ErrorCode::NotCoordinator]).unwrap_err();
+        let moved =
+            check_codes(&[ErrorCode::NotCoordinator, ErrorCode::NotCoordinator]).unwrap_err();
         assert!(moved.is_retriable(), "another broker has the group");
         assert_eq!(moved.to_string(), "group \"g\": NOT_COORDINATOR (16)");
     }

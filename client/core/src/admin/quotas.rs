@@ -3,13 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
+use logd_proto::message;
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use logd_proto::messages::describe_client_quotas_response as described;
 use logd_proto::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
-use logd_proto::message;
 
 use super::Admin;
-use crate::cluster::cap;
+use crate::cluster::max_version;
 use crate::error::AdminError;
 
 const USER: &str = "user";
@@ -124,24 +124,24 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds or the client is not authorized.
-    pub async fn quotas(&self) -> Result<Vec<Quota>, AdminError> {
-        self.describe_quotas(&mut Vec::new()).await
+    pub async fn describe_quotas(&self) -> Result<Vec<Quota>, AdminError> {
+        self.describe_known_quotas(&mut Vec::new()).await
     }
 
     /// Like [`describe_quotas`](Admin::describe_quotas), and adds to `omitted` the entities and
     /// limits that this client does not know.
-    pub(crate) async fn describe_quotas(
+    pub(crate) async fn describe_known_quotas(
         &self,
         omitted: &mut Vec<String>,
     ) -> Result<Vec<Quota>, AdminError> {
         let request = DescribeClientQuotasRequest::default();
-        let ask = || async {
-            let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
-            let why = response.error_message.as_deref();
-            AdminError::check("quotas", response.error_code, why)?;
+        let attempt = || async {
+            let response = self.cluster.call_any(&request, max_version::NEWEST).await?;
+            let error_message = response.error_message.as_deref();
+            AdminError::check("quotas", response.error_code, error_message)?;
             Ok::<_, AdminError>(response.entries.unwrap_or_default())
         };
-        let entries = self.cluster.retrying(ask).await?;
+        let entries = self.cluster.retrying(attempt).await?;
         let quotas = entries
             .iter()
             .filter_map(|entry| known_quota(entry, omitted));
@@ -200,7 +200,7 @@ impl Admin {
             entries: vec![entry],
         });
         let alter = || async {
-            let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
+            let response = self.cluster.call_any(&request, max_version::NEWEST).await?;
             let subject = "quota".to_owned();
             let Some(result) = response.entries.first() else {
                 return Err(AdminError::Missing { subject });

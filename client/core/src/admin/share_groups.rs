@@ -13,7 +13,7 @@ use logd_proto::{ErrorCode, message};
 
 use super::group_descriptions::{GroupDescription, GroupMember, GroupType};
 use super::{Admin, CommittedOffset};
-use crate::cluster::cap;
+use crate::cluster::max_version;
 use crate::connection::Connection;
 use crate::error::{AdminError, RequestError};
 
@@ -39,7 +39,10 @@ impl Admin {
             group_ids: vec![id.into()]
         });
         let timeout = self.cluster.settings.request_timeout;
-        let mut response = match connection.call(&request, cap::NEWEST, timeout).await {
+        let mut response = match connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await
+        {
             Err(RequestError::Unsupported { .. }) => return Ok(None),
             response => response?,
         };
@@ -164,7 +167,9 @@ impl Admin {
             topics: topics.collect()
         });
         let timeout = self.cluster.settings.request_timeout;
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         AdminError::check(
             &format!("group {id:?}"),
             response.error_code,

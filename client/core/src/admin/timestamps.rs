@@ -14,7 +14,7 @@ use logd_proto::{ErrorCode, message};
 use tokio::time::Instant;
 
 use super::Admin;
-use crate::cluster::{Purpose, cap, topic_info};
+use crate::cluster::{Purpose, max_version, topic_info};
 use crate::error::{AdminError, MetadataError, RequestError};
 use crate::offsets::{self, OffsetAt};
 
@@ -125,10 +125,12 @@ impl Admin {
         let mut partition_bytes = PARTITION_BYTES_MIN;
         while !pending.is_empty() && Instant::now() < deadline {
             let request = fetch_request(pending, partition_bytes);
-            let response = connection.call(&request, cap::FETCH, timeout).await?;
+            let response = connection
+                .call(&request, max_version::FETCH, timeout)
+                .await?;
             match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => {}
-                code => return Err(connection.refused("Fetch", code)),
+                code => return Err(connection.broker_error("Fetch", code)),
             }
             let mut fetched = HashMap::new();
             for topic in response.responses {
@@ -168,12 +170,14 @@ impl Admin {
             .iter()
             .map(|l| (&*l.topic, l.partition))
             .collect_btree();
-        let wanted: Vec<_> = partitions
+        let queries: Vec<_> = partitions
             .into_iter()
             .map(|(topic, partition)| (topic, partition, OffsetAt::Start))
             .collect();
-        let answers = offsets::ask_leader(&self.cluster, leader, wanted.into_iter(), false).await?;
-        let starts: HashMap<_, _> = answers
+        let results =
+            offsets::list_offsets_on_leader(&self.cluster, leader, queries.into_iter(), false)
+                .await?;
+        let starts: HashMap<_, _> = results
             .into_iter()
             .filter_map(|at| Some(((at.topic, at.partition), at.offset.ok()??)))
             .collect();

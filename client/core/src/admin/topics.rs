@@ -22,52 +22,53 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Admin, may_be_applied};
-use crate::cluster::{Cluster, Purpose, TopicInfo, cap};
+use crate::broker_configs::ConfigSource;
+use crate::cluster::{Cluster, Purpose, TopicInfo, max_version};
 use crate::error::{AdminError, MetadataError};
-use crate::settings::SettingSource;
 
 /// Kafka's code for the topic resource type.
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE: i8 = 2;
 
 /// Kafka's code for the source of a topic's own configs.
-const OF_TOPIC: i8 = 1;
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 
 /// With more partitions, the request asks for all replicas, because listing them would take longer.
 const NAMED_PARTITIONS_MAX: usize = 10_000;
 
 /// One topic config.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicSetting {
+pub struct TopicConfigEntry {
     /// The Kafka config name.
     pub name: String,
     /// The effective value; `None` if the broker does not reveal it.
     pub value: Option<String>,
     /// Whether the topic overrides the default.
-    pub is_own: bool,
+    pub is_override: bool,
     /// The value for topics without an override, if the broker reports it.
     pub default: Option<String>,
     /// The source of the default.
-    pub default_source: SettingSource,
+    pub default_source: ConfigSource,
 }
 
-impl TopicSetting {
+impl TopicConfigEntry {
     /// The first synonym is the effective value. The others would apply without it, in order of
     /// precedence.
-    fn of(told: DescribeConfigsResourceResult) -> TopicSetting {
-        let is_own = told.config_source == OF_TOPIC;
-        let value = told.value.map(|value| value.into_string());
-        let mut layers = told.synonyms.into_iter();
-        let (default, source) = match layers.find(|layer| layer.source != OF_TOPIC) {
-            Some(layer) => (layer.value.map(|v| v.into_string()), layer.source),
-            None if is_own => (None, SettingSource::DEFAULT),
-            None => (value.clone(), told.config_source),
-        };
-        TopicSetting {
-            name: told.name.into_string(),
+    fn from_response(entry: DescribeConfigsResourceResult) -> TopicConfigEntry {
+        let is_override = entry.config_source == DYNAMIC_TOPIC_CONFIG;
+        let value = entry.value.map(|value| value.into_string());
+        let mut synonyms = entry.synonyms.into_iter();
+        let (default, source) =
+            match synonyms.find(|synonym| synonym.source != DYNAMIC_TOPIC_CONFIG) {
+                Some(synonym) => (synonym.value.map(|v| v.into_string()), synonym.source),
+                None if is_override => (None, ConfigSource::DEFAULT),
+                None => (value.clone(), entry.config_source),
+            };
+        TopicConfigEntry {
+            name: entry.name.into_string(),
             value,
-            is_own,
+            is_override,
             default,
-            default_source: SettingSource::of(source),
+            default_source: ConfigSource::from_code(source),
         }
     }
 }
@@ -91,7 +92,7 @@ pub struct ReplicaSizes {
     /// The sizes. Replicas that have not been created yet are omitted.
     pub sizes: Vec<ReplicaSize>,
     /// The brokers that did not respond.
-    pub silent: BTreeSet<i32>,
+    pub unreachable_brokers: BTreeSet<i32>,
 }
 
 /// The result of deleting records in one partition.
@@ -103,14 +104,14 @@ pub struct DeletedRecords {
     pub start: Result<i64, AdminError>,
 }
 
-fn unknown(topic: &str) -> AdminError {
+fn unknown_topic(topic: &str) -> AdminError {
     let topic = topic.to_owned();
     MetadataError::UnknownTopic { topic }.into()
 }
 
 /// Whether the topic exists; any other error code is returned as an error. Kafka considers an
 /// unknown topic retriable, but a caller that names one should not wait for it.
-fn is_there(topic: &str, code: i16, message: Option<&str>) -> Result<bool, AdminError> {
+fn topic_exists(topic: &str, code: i16, message: Option<&str>) -> Result<bool, AdminError> {
     if code == ErrorCode::UnknownTopicOrPartition.code() {
         return Ok(false);
     }
@@ -123,18 +124,21 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the topic does not exist or the broker rejects the request.
-    pub async fn topic_settings(&self, topic: &str) -> Result<Vec<TopicSetting>, AdminError> {
-        let describe = || self.topic_settings_once(topic);
-        let found = self.cluster.retrying(describe).await?;
-        found.ok_or_else(|| unknown(topic))
-    }
-
-    async fn topic_settings_once(
+    pub async fn describe_topic_configs(
         &self,
         topic: &str,
-    ) -> Result<Option<Vec<TopicSetting>>, AdminError> {
+    ) -> Result<Vec<TopicConfigEntry>, AdminError> {
+        let describe = || self.describe_topic_configs_once(topic);
+        let found = self.cluster.retrying(describe).await?;
+        found.ok_or_else(|| unknown_topic(topic))
+    }
+
+    async fn describe_topic_configs_once(
+        &self,
+        topic: &str,
+    ) -> Result<Option<Vec<TopicConfigEntry>>, AdminError> {
         let resource = message!(DescribeConfigsResource {
-            resource_type: TOPIC,
+            resource_type: TOPIC_RESOURCE,
             resource_name: topic.into(),
             configuration_keys: None,
         });
@@ -142,15 +146,19 @@ impl Admin {
             resources: vec![resource],
             include_synonyms: true,
         });
-        let mut response = self.cluster.ask_any(&request, cap::NEWEST).await?;
-        let Some(told) = response.results.pop() else {
+        let mut response = self.cluster.call_any(&request, max_version::NEWEST).await?;
+        let Some(result) = response.results.pop() else {
             let subject = format!("settings of topic {topic:?}");
             return Err(AdminError::Missing { subject });
         };
-        if !is_there(topic, told.error_code, told.error_message.as_deref())? {
+        if !topic_exists(topic, result.error_code, result.error_message.as_deref())? {
             return Ok(None);
         }
-        let mut all: Vec<_> = told.configs.into_iter().map(TopicSetting::of).collect();
+        let mut all: Vec<_> = result
+            .configs
+            .into_iter()
+            .map(TopicConfigEntry::from_response)
+            .collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(Some(all))
     }
@@ -160,23 +168,23 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the topic does not exist or the broker rejects the request.
-    pub async fn alter_topic_settings(
+    pub async fn alter_topic_configs(
         &self,
         topic: &str,
         changes: &BTreeMap<String, Option<String>>,
         validate_only: bool,
     ) -> Result<(), AdminError> {
         let alter = || async {
-            let asked = self.alter_settings_once(TOPIC, topic, changes, validate_only);
-            let told = asked.await?;
-            let told = told.ok_or_else(|| AdminError::Missing {
+            let pending = self.alter_configs_once(TOPIC_RESOURCE, topic, changes, validate_only);
+            let result = pending.await?;
+            let result = result.ok_or_else(|| AdminError::Missing {
                 subject: format!("settings of topic {topic:?}"),
             })?;
-            is_there(topic, told.error_code, told.error_message.as_deref())
+            topic_exists(topic, result.error_code, result.error_message.as_deref())
         };
         match self.cluster.retrying(alter).await? {
             true => Ok(()),
-            false => Err(unknown(topic)),
+            false => Err(unknown_topic(topic)),
         }
     }
 
@@ -188,52 +196,54 @@ impl Admin {
     /// # Errors
     /// Fails if the topic does not exist or already has at least `total` partitions, or if the broker rejects the
     /// request.
-    pub async fn add_partitions(
+    pub async fn create_partitions(
         &self,
         topic: &str,
         total: i32,
         validate_only: bool,
     ) -> Result<(), AdminError> {
         let in_doubt = AtomicBool::new(false);
-        let add = || self.add_partitions_once(topic, total, validate_only, &in_doubt);
+        let add = || self.create_partitions_once(topic, total, validate_only, &in_doubt);
         match self.cluster.retrying(add).await? {
             true => Ok(()),
-            false => Err(unknown(topic)),
+            false => Err(unknown_topic(topic)),
         }
     }
 
-    async fn add_partitions_once(
+    async fn create_partitions_once(
         &self,
         topic: &str,
         total: i32,
         validate_only: bool,
         in_doubt: &AtomicBool,
     ) -> Result<bool, AdminError> {
-        let wanted = message!(CreatePartitionsTopic {
+        let new_partitions = message!(CreatePartitionsTopic {
             name: topic.into(),
             count: total,
             assignments: None,
         });
         let request = message!(CreatePartitionsRequest {
-            topics: vec![wanted],
+            topics: vec![new_partitions],
             timeout_ms: self.timeout_ms(),
             validate_only,
         });
         let may_be_added = in_doubt.load(Ordering::Relaxed);
-        let response = self.ask_once(&request, cap::NEWEST, in_doubt).await?;
-        let Some(told) = response.results.first() else {
+        let response = self
+            .send_once(&request, max_version::NEWEST, in_doubt)
+            .await?;
+        let Some(result) = response.results.first() else {
             let subject = format!("partitions of topic {topic:?}");
             return Err(AdminError::Missing { subject });
         };
         // An earlier attempt may have added the partitions although its response was lost.
-        if may_be_added && told.error_code == ErrorCode::InvalidPartitions.code() {
-            let now = self.cluster.topic_now(topic).await?;
+        if may_be_added && result.error_code == ErrorCode::InvalidPartitions.code() {
+            let now = self.cluster.fetch_topic(topic).await?;
             if i32::try_from(now.partitions.len()) == Ok(total) {
                 return Ok(true);
             }
         }
-        in_doubt.fetch_or(may_be_applied(told.error_code), Ordering::Relaxed);
-        is_there(topic, told.error_code, told.error_message.as_deref())
+        in_doubt.fetch_or(may_be_applied(result.error_code), Ordering::Relaxed);
+        topic_exists(topic, result.error_code, result.error_message.as_deref())
     }
 
     /// Deletes each partition's records below its offset in `before`. Results are in partition order. Retriable
@@ -249,16 +259,16 @@ impl Admin {
         let retry = self.cluster.retry;
         let deadline = Instant::now() + retry.give_up_after;
         let mut done = BTreeMap::new();
-        let mut left = before.clone();
+        let mut remaining = before.clone();
         for failures in 1.. {
-            let told = self.delete_records_once(topic, &left).await?;
-            left.retain(|partition, _| match told.get(partition) {
+            let results = self.delete_records_once(topic, &remaining).await?;
+            remaining.retain(|partition, _| match results.get(partition) {
                 Some(Err(error)) => error.is_retriable(),
                 _ => false,
             });
-            done.extend(told);
+            done.extend(results);
             let wait = retry.backoff(failures);
-            if left.is_empty() || Instant::now() + wait >= deadline {
+            if remaining.is_empty() || Instant::now() + wait >= deadline {
                 break;
             }
             tokio::time::sleep(wait).await;
@@ -273,8 +283,8 @@ impl Admin {
         topic: &str,
         before: &BTreeMap<i32, i64>,
     ) -> Result<BTreeMap<i32, Result<i64, AdminError>>, AdminError> {
-        let mut told = BTreeMap::new();
-        let info = match self.cluster.topic_now(topic).await {
+        let mut results = BTreeMap::new();
+        let info = match self.cluster.fetch_topic(topic).await {
             Ok(info) => info,
             Err(error @ MetadataError::UnknownTopic { .. }) => return Err(error.into()),
             Err(error) => {
@@ -285,9 +295,9 @@ impl Admin {
         };
         let mut by_leader: BTreeMap<i32, BTreeMap<i32, i64>> = BTreeMap::new();
         for (partition, offset) in before {
-            let place = info.partitions.iter().find(|p| p.index == *partition);
+            let metadata = info.partitions.iter().find(|p| p.index == *partition);
             let (topic, partition) = (topic.to_owned(), *partition);
-            let missing = match place.map(|place| place.leader) {
+            let missing = match metadata.map(|metadata| metadata.leader) {
                 Some(Some(leader)) => {
                     by_leader
                         .entry(leader)
@@ -298,21 +308,21 @@ impl Admin {
                 Some(None) => MetadataError::NoLeader { topic, partition },
                 None => MetadataError::UnknownPartition { topic, partition },
             };
-            told.insert(partition, Err(missing.into()));
+            results.insert(partition, Err(missing.into()));
         }
         for (leader, offsets) in by_leader {
-            match self.delete_records_of(leader, topic, &offsets).await {
-                Ok(answers) => told.extend(answers),
+            match self.delete_records_on_leader(leader, topic, &offsets).await {
+                Ok(answers) => results.extend(answers),
                 Err(error) => {
                     let all = offsets.keys();
-                    told.extend(all.map(|index| (*index, Err(error.clone()))));
+                    results.extend(all.map(|index| (*index, Err(error.clone()))));
                 }
             }
         }
-        Ok(told)
+        Ok(results)
     }
 
-    async fn delete_records_of(
+    async fn delete_records_on_leader(
         &self,
         leader: i32,
         topic: &str,
@@ -324,34 +334,40 @@ impl Admin {
                 offset: *offset,
             })
         });
-        let wanted = message!(DeleteRecordsTopic {
+        let request_topic = message!(DeleteRecordsTopic {
             name: topic.into(),
             partitions: partitions.collect(),
         });
         let request = message!(DeleteRecordsRequest {
-            topics: vec![wanted],
+            topics: vec![request_topic],
             timeout_ms: self.timeout_ms(),
         });
         let connection = self.cluster.connection(leader, Purpose::General).await?;
         let timeout = self.cluster.settings.request_timeout;
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         let subject = |partition: i32| format!("{topic}/{partition}");
         let missing = |partition: &i32| {
             let subject = subject(*partition);
             (*partition, Err(AdminError::Missing { subject }))
         };
-        let mut told: BTreeMap<_, _> = before.keys().map(missing).collect_btree();
+        let mut results: BTreeMap<_, _> = before.keys().map(missing).collect_btree();
         for answer in response.topics.into_iter().flat_map(|t| t.partitions) {
             let partition = answer.partition_index;
             let checked = AdminError::check(&subject(partition), answer.error_code, None);
-            told.insert(partition, checked.map(|()| answer.low_watermark));
+            results.insert(partition, checked.map(|()| answer.low_watermark));
         }
-        Ok(told)
+        Ok(results)
     }
 
     /// Returns the disk usage of the topics' replicas (`DescribeLogDirs`). Queries each of their brokers once,
     /// concurrently, with the given timeout.
-    pub async fn replica_sizes(&self, topics: &[TopicInfo], patience: Duration) -> ReplicaSizes {
+    pub async fn replica_sizes(
+        &self,
+        topics: &[TopicInfo],
+        request_timeout: Duration,
+    ) -> ReplicaSizes {
         let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
         let brokers: BTreeSet<i32> = partitions()
             .flat_map(|p| &p.replicas)
@@ -367,37 +383,40 @@ impl Admin {
         let request = message!(DescribeLogDirsRequest {
             topics: are_few.then(|| named.collect()),
         });
-        let mut asked = JoinSet::new();
+        let mut requests = JoinSet::new();
         for broker in &brokers {
             let (cluster, request, broker) = (Arc::clone(&self.cluster), request.clone(), *broker);
-            let sizes = async move { sizes_of(&cluster, broker, &request).await };
-            asked.spawn(async move { (broker, tokio::time::timeout(patience, sizes).await) });
+            let sizes = async move { replica_sizes_on_broker(&cluster, broker, &request).await };
+            requests
+                .spawn(async move { (broker, tokio::time::timeout(request_timeout, sizes).await) });
         }
         let mut all = ReplicaSizes {
-            silent: brokers,
+            unreachable_brokers: brokers,
             ..ReplicaSizes::default()
         };
-        let wanted: HashSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        while let Some(told) = asked.join_next().await {
-            if let Ok((broker, Ok(Ok(sizes)))) = told {
-                all.silent.remove(&broker);
+        let topic_names: HashSet<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        while let Some(joined) = requests.join_next().await {
+            if let Ok((broker, Ok(Ok(sizes)))) = joined {
+                all.unreachable_brokers.remove(&broker);
                 let sizes = sizes.into_iter();
                 all.sizes
-                    .extend(sizes.filter(|size| wanted.contains(size.topic.as_str())));
+                    .extend(sizes.filter(|size| topic_names.contains(size.topic.as_str())));
             }
         }
         all
     }
 }
 
-async fn sizes_of(
+async fn replica_sizes_on_broker(
     cluster: &Cluster,
     broker: i32,
     request: &DescribeLogDirsRequest,
 ) -> Result<Vec<ReplicaSize>, AdminError> {
     let connection = cluster.connection(broker, Purpose::General).await?;
     let timeout = cluster.settings.request_timeout;
-    let response = connection.call(request, cap::NEWEST, timeout).await?;
+    let response = connection
+        .call(request, max_version::NEWEST, timeout)
+        .await?;
     let subject = format!("disks of broker {broker}");
     AdminError::check(&subject, response.error_code, None)?;
     let mut sizes = Vec::new();
@@ -423,7 +442,7 @@ mod tests {
 
     use super::*;
 
-    fn told(source: i8, layers: &[(&str, i8)]) -> TopicSetting {
+    fn config_entry(source: i8, layers: &[(&str, i8)]) -> TopicConfigEntry {
         let layers = layers.iter().map(|(value, source)| {
             message!(DescribeConfigsSynonym {
                 name: "log.retention.ms".into(),
@@ -431,7 +450,7 @@ mod tests {
                 source: *source,
             })
         });
-        TopicSetting::of(message!(DescribeConfigsResourceResult {
+        TopicConfigEntry::from_response(message!(DescribeConfigsResourceResult {
             name: "retention.ms".into(),
             value: Some("5".into()),
             config_source: source,
@@ -441,18 +460,21 @@ mod tests {
 
     #[test]
     fn the_default_is_what_would_apply_without_the_topics_own_value() {
-        let own = told(OF_TOPIC, &[("5", OF_TOPIC), ("6", 3), ("7", 5)]);
-        assert!(own.is_own);
+        let own = config_entry(
+            DYNAMIC_TOPIC_CONFIG,
+            &[("5", DYNAMIC_TOPIC_CONFIG), ("6", 3), ("7", 5)],
+        );
+        assert!(own.is_override);
         assert_eq!(own.default.as_deref(), Some("6"));
-        assert_eq!(own.default_source, SettingSource::Cluster);
-        let usual = told(5, &[("5", 5)]);
-        assert!(!usual.is_own);
+        assert_eq!(own.default_source, ConfigSource::DynamicDefaultBroker);
+        let usual = config_entry(5, &[("5", 5)]);
+        assert!(!usual.is_override);
         assert_eq!(usual.default.as_deref(), Some("5"));
     }
 
     #[test]
-    fn a_broker_that_tells_no_layers_leaves_the_default_open() {
-        assert_eq!(told(OF_TOPIC, &[]).default, None);
-        assert_eq!(told(5, &[]).default.as_deref(), Some("5"));
+    fn without_synonyms_the_default_of_an_override_is_unknown() {
+        assert_eq!(config_entry(DYNAMIC_TOPIC_CONFIG, &[]).default, None);
+        assert_eq!(config_entry(5, &[]).default.as_deref(), Some("5"));
     }
 }

@@ -11,7 +11,7 @@ use logd_proto::messages::{
 };
 
 use super::Admin;
-use crate::cluster::{BrokerInfo, Purpose, cap};
+use crate::cluster::{BrokerInfo, Purpose, max_version};
 use crate::error::{AdminError, RequestError};
 
 /// A transactional id as returned by [`Admin::list_transactions`].
@@ -25,7 +25,7 @@ pub struct TransactionListing {
     /// The producer id.
     pub producer_id: i64,
     /// The start time of the open transaction, in milliseconds since the Unix epoch.
-    pub open_since: Option<i64>,
+    pub start_time_ms: Option<i64>,
     /// The address of the transaction coordinator.
     pub coordinator: String,
 }
@@ -45,7 +45,7 @@ pub struct TransactionDescription {
     /// The time after which the coordinator aborts an open transaction (`transaction.timeout.ms`).
     pub timeout: Duration,
     /// The start time of the open transaction, in milliseconds since the Unix epoch.
-    pub open_since: Option<i64>,
+    pub start_time_ms: Option<i64>,
     /// Topics and partitions of the open transaction. Offsets of groups are in `__consumer_offsets`.
     pub partitions: Vec<(String, i32)>,
     /// The address of the transaction coordinator.
@@ -66,7 +66,7 @@ impl TransactionDescription {
         let started = found.transaction_start_time_ms;
         TransactionDescription {
             id: found.transactional_id.to_string(),
-            open_since: (is_open(&state) && started >= 0).then_some(started),
+            start_time_ms: (is_open(&state) && started >= 0).then_some(started),
             state,
             producer_id: found.producer_id,
             producer_epoch: found.producer_epoch,
@@ -95,42 +95,57 @@ impl Admin {
         self.describe_cluster().await?;
         let mut all = Vec::new();
         for broker in self.cluster.brokers() {
-            let list = || self.list_transactions_of(&broker);
+            let list = || self.list_transactions_on_broker(&broker);
             all.extend(self.cluster.retrying(list).await?);
         }
         all.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(all)
     }
 
-    pub(crate) async fn list_transactions_of(
+    pub(crate) async fn list_transactions_on_broker(
         &self,
         broker: &BrokerInfo,
     ) -> Result<Vec<TransactionListing>, AdminError> {
         let connection = self.cluster.connection(broker.id, Purpose::General).await?;
         let timeout = self.cluster.settings.request_timeout;
         let request = ListTransactionsRequest::default();
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         AdminError::check(&broker.addr, response.error_code, None)?;
         let all = response.transaction_states;
-        let open = all.iter().filter(|one| is_open(&one.transaction_state));
-        let open: Vec<String> = open.map(|one| one.transactional_id.to_string()).collect();
-        let described = self.describe_transactions_of(&broker.addr, &open).await?;
+        let open = all
+            .iter()
+            .filter(|transaction| is_open(&transaction.transaction_state));
+        let open: Vec<String> = open
+            .map(|transaction| transaction.transactional_id.to_string())
+            .collect();
+        let described = self
+            .describe_transactions_on_broker(&broker.addr, &open)
+            .await?;
         // A transaction that has ended since the listing has no start time.
-        let begun = described.into_iter().filter(|one| one.error_code == 0);
-        let begun = begun.map(|one| TransactionDescription::new(one, &broker.addr));
-        let begun: HashMap<String, Option<i64>> =
-            begun.map(|one| (one.id, one.open_since)).collect();
-        let listed = all.into_iter().map(|one| TransactionListing {
-            open_since: begun.get(&*one.transactional_id).copied().flatten(),
-            id: one.transactional_id.to_string(),
-            state: one.transaction_state.to_string(),
-            producer_id: one.producer_id,
+        let start_times = described
+            .into_iter()
+            .filter(|transaction| transaction.error_code == 0);
+        let start_times =
+            start_times.map(|transaction| TransactionDescription::new(transaction, &broker.addr));
+        let start_times: HashMap<String, Option<i64>> = start_times
+            .map(|transaction| (transaction.id, transaction.start_time_ms))
+            .collect();
+        let listed = all.into_iter().map(|transaction| TransactionListing {
+            start_time_ms: start_times
+                .get(&*transaction.transactional_id)
+                .copied()
+                .flatten(),
+            id: transaction.transactional_id.to_string(),
+            state: transaction.transaction_state.to_string(),
+            producer_id: transaction.producer_id,
             coordinator: broker.addr.clone(),
         });
         Ok(listed.collect())
     }
 
-    async fn describe_transactions_of(
+    async fn describe_transactions_on_broker(
         &self,
         addr: &str,
         ids: &[String],
@@ -143,7 +158,9 @@ impl Admin {
         });
         let connection = self.cluster.connection_to(addr, Purpose::General).await?;
         let timeout = self.cluster.settings.request_timeout;
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         Ok(response.transaction_states)
     }
 
@@ -156,9 +173,11 @@ impl Admin {
         id: &str,
     ) -> Result<TransactionDescription, AdminError> {
         let describe = || async {
-            let coordinator = self.cluster.coordinator_of_transactions(id).await?;
+            let coordinator = self.cluster.transaction_coordinator(id).await?;
             let ids = [id.to_owned()];
-            let described = self.describe_transactions_of(&coordinator, &ids).await?;
+            let described = self
+                .describe_transactions_on_broker(&coordinator, &ids)
+                .await?;
             let subject = subject(id);
             let Some(found) = described.into_iter().next() else {
                 return Err(AdminError::Missing { subject });
@@ -189,10 +208,12 @@ impl Admin {
         });
         // The broker responds with CONCURRENT_TRANSACTIONS until the transaction has ended.
         let begin = || async {
-            let addr = self.cluster.coordinator_of_transactions(id).await?;
+            let addr = self.cluster.transaction_coordinator(id).await?;
             let connection = self.cluster.connection_to(&addr, Purpose::General).await?;
             let timeout = self.cluster.settings.request_timeout;
-            let response = connection.call(&request, cap::NEWEST, timeout).await?;
+            let response = connection
+                .call(&request, max_version::NEWEST, timeout)
+                .await?;
             AdminError::check(&subject(id), response.error_code, None)
         };
         self.cluster.retrying(begin).await
@@ -211,7 +232,7 @@ mod tests {
                 transaction_state: state.into(),
                 transaction_start_time_ms: 7,
             });
-            TransactionDescription::new(found, "b:1").open_since
+            TransactionDescription::new(found, "b:1").start_time_ms
         };
         let open = ["Ongoing", "PrepareCommit", "PrepareAbort"];
         assert!(open.into_iter().all(|state| found(state) == Some(7)));

@@ -17,7 +17,7 @@ use logd_proto::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCr
 use logd_proto::scram::{Mechanism, SaltedPassword};
 
 use super::Admin;
-use crate::cluster::cap;
+use crate::cluster::max_version;
 use crate::error::{AdminError, RequestError};
 use crate::tls;
 
@@ -38,8 +38,8 @@ pub struct UserListing {
 
 fn salt() -> Result<[u8; SALT_BYTES], RequestError> {
     let mut salt = [0; SALT_BYTES];
-    let drawn = tls::cryptography().secure_random.fill(&mut salt);
-    drawn.map_err(|_| RequestError::Connect {
+    let filled = tls::crypto_provider().secure_random.fill(&mut salt);
+    filled.map_err(|_| RequestError::Connect {
         addr: "the random number generator".into(),
         source: Arc::new(io::Error::other("it is unavailable")),
     })?;
@@ -51,7 +51,7 @@ impl Admin {
     ///
     /// # Errors
     /// Returns the broker's error code and message.
-    pub async fn set_user(&self, name: &str, password: &[u8]) -> Result<(), AdminError> {
+    pub async fn upsert_user(&self, name: &str, password: &[u8]) -> Result<(), AdminError> {
         // A request may contain only one change for each user.
         for mechanism in Mechanism::ALL {
             let salt = salt()?;
@@ -76,7 +76,7 @@ impl Admin {
     /// # Errors
     /// Returns [`ErrorCode::ResourceNotFound`](crate::ErrorCode::ResourceNotFound) if the user does not exist.
     pub async fn delete_user(&self, name: &str) -> Result<(), AdminError> {
-        let known = self.users().await?;
+        let known = self.list_users().await?;
         let known = known.into_iter().find(|user| user.name == name);
         // For an unknown user, one deletion is still sent, so that the broker reports the error.
         let mechanisms = known.map_or(vec![Mechanism::Sha512], |user| user.mechanisms);
@@ -99,7 +99,7 @@ impl Admin {
         request: AlterUserScramCredentialsRequest,
     ) -> Result<(), AdminError> {
         let alter = || async {
-            let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
+            let response = self.cluster.call_any(&request, max_version::NEWEST).await?;
             let subject = format!("user {name:?}");
             let Some(result) = response.results.first() else {
                 return Err(AdminError::Missing { subject });
@@ -113,18 +113,18 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds or the client is not authorized.
-    pub async fn users(&self) -> Result<Vec<UserListing>, AdminError> {
+    pub async fn list_users(&self) -> Result<Vec<UserListing>, AdminError> {
         // All users. Kafka 3.9 never answers a request with a null list if it denies access.
         let request = message!(DescribeUserScramCredentialsRequest {
             users: Some(Vec::new())
         });
-        let ask = || async {
-            let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
-            let why = response.error_message.as_deref();
-            AdminError::check("users", response.error_code, why)?;
+        let attempt = || async {
+            let response = self.cluster.call_any(&request, max_version::NEWEST).await?;
+            let error_message = response.error_message.as_deref();
+            AdminError::check("users", response.error_code, error_message)?;
             Ok::<_, AdminError>(response.results)
         };
-        let found = self.cluster.retrying(ask).await?.into_iter();
+        let found = self.cluster.retrying(attempt).await?.into_iter();
         let users = found.map(|user| UserListing {
             name: user.user.to_string(),
             mechanisms: {

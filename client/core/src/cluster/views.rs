@@ -15,18 +15,18 @@ use super::broker::{BrokerInfo, broker_info};
 
 /// One broker's response.
 #[derive(Debug)]
-pub(super) struct View {
+pub(super) struct MetadataView {
     pub addr: String,
     /// `None` if the response does not list `addr`, as behind a load balancer.
     pub broker: Option<i32>,
     pub response: MetadataResponse,
 }
 
-impl View {
-    pub fn new(addr: String, response: MetadataResponse) -> View {
+impl MetadataView {
+    pub fn new(addr: String, response: MetadataResponse) -> MetadataView {
         let mut listed = response.brokers.iter().map(broker_info);
         let broker = listed.find(|broker| broker.addr == addr).map(|b| b.id);
-        View {
+        MetadataView {
             addr,
             broker,
             response,
@@ -38,7 +38,7 @@ impl View {
     }
 
     /// Whether this view leaves out a broker that may be the other one's author. An empty list says nothing.
-    fn omits(&self, other: &View) -> bool {
+    fn omits(&self, other: &MetadataView) -> bool {
         let brokers = &self.response.brokers;
         let is_omitted = |id: i32| !brokers.is_empty() && !lists(&self.response, id);
         match other.broker {
@@ -52,12 +52,12 @@ fn lists(response: &MetadataResponse, id: i32) -> bool {
     response.brokers.iter().any(|broker| broker.node_id == id)
 }
 
-fn has_answered(views: &[View], id: i32) -> bool {
+fn has_responded(views: &[MetadataView], id: i32) -> bool {
     views.iter().any(|view| view.broker == Some(id))
 }
 
 /// Whether some broker is left out by another, which only the remaining brokers can decide.
-pub(super) fn is_disputed(views: &[View]) -> bool {
+pub(super) fn is_disputed(views: &[MetadataView]) -> bool {
     views.iter().any(|a| views.iter().any(|b| a.omits(b)))
 }
 
@@ -69,7 +69,7 @@ fn described(response: &MetadataResponse) -> HashMap<&str, &MetadataResponseTopi
 }
 
 /// A partition that one response lacks, or has in a lower epoch than another.
-struct Newer<'a> {
+struct NewerPartition<'a> {
     /// The topic's position in the older response.
     topic: usize,
     /// The partition's position in that topic, and its epoch there.
@@ -79,7 +79,7 @@ struct Newer<'a> {
 
 /// The partitions for which `other` is newer. Epochs restart in a recreated topic, so only topics
 /// with equal IDs are compared.
-fn newer<'a>(own: &MetadataResponse, other: &'a MetadataResponse) -> Vec<Newer<'a>> {
+fn newer<'a>(own: &MetadataResponse, other: &'a MetadataResponse) -> Vec<NewerPartition<'a>> {
     let (theirs, mut found) = (described(other), Vec::new());
     for (at, topic) in own.topics.iter().enumerate() {
         let same = topic.name.as_ref().and_then(|n| theirs.get(n.as_str()));
@@ -91,7 +91,7 @@ fn newer<'a>(own: &MetadataResponse, other: &'a MetadataResponse) -> Vec<Newer<'
         for partition in &same.partitions {
             let older = epochs.get(&partition.partition_index).copied();
             if older.is_none_or(|(_, epoch)| epoch < partition.leader_epoch) {
-                found.push(Newer {
+                found.push(NewerPartition {
                     topic: at,
                     older,
                     partition,
@@ -129,8 +129,8 @@ fn add_broker(own: &mut MetadataResponse, other: &MetadataResponse, id: i32) {
 
 /// The view that decides which brokers and topics exist. Without evidence against the first, it is that one: its
 /// broker has served this client's changes, which the others may not have applied yet.
-pub(super) fn best(views: &[View]) -> &View {
-    let rank = |(at, view): &(usize, &View)| {
+pub(super) fn best(views: &[MetadataView]) -> &MetadataView {
+    let rank = |(at, view): &(usize, &MetadataView)| {
         let others = || views.iter().filter(|other| other.addr != view.addr);
         let is_older = others().any(|other| is_behind(&view.response, &other.response));
         let is_outvoted = 2 * others().filter(|other| other.omits(view)).count() > others().count();
@@ -142,7 +142,7 @@ pub(super) fn best(views: &[View]) -> &View {
 }
 
 /// The best view, with each partition from the view that has its highest epoch.
-pub(super) fn merge(views: &[View], best: &View) -> MetadataResponse {
+pub(super) fn merge(views: &[MetadataView], best: &MetadataView) -> MetadataResponse {
     let mut merged = best.response.clone();
     for view in views.iter().filter(|view| view.addr != best.addr) {
         take_newer(&mut merged, &view.response);
@@ -151,13 +151,21 @@ pub(super) fn merge(views: &[View], best: &View) -> MetadataResponse {
 }
 
 /// All views but those that both signs prove to be outdated.
-fn credible<'a>(views: &'a [View], best: &'a View) -> impl Iterator<Item = &'a View> {
-    let is_outdated = |view: &View| best.omits(view) && is_behind(&view.response, &best.response);
+fn credible<'a>(
+    views: &'a [MetadataView],
+    best: &'a MetadataView,
+) -> impl Iterator<Item = &'a MetadataView> {
+    let is_outdated =
+        |view: &MetadataView| best.omits(view) && is_behind(&view.response, &best.response);
     views.iter().filter(move |view| !is_outdated(view))
 }
 
 /// Adds the topics that only some credible views have. A topic for which they have different ids gets an error.
-pub(super) fn add_all_topics(merged: &mut MetadataResponse, views: &[View], best: &View) {
+pub(super) fn add_all_topics(
+    merged: &mut MetadataResponse,
+    views: &[MetadataView],
+    best: &MetadataView,
+) {
     for view in credible(views, best) {
         let mut theirs = described(&view.response);
         let mut added = Vec::new();
@@ -189,26 +197,26 @@ pub(super) fn add_all_topics(merged: &mut MetadataResponse, views: &[View], best
 }
 
 /// The brokers that a credible view lists and that have not responded. Any of them may know a later state.
-pub(super) fn unheard(views: &[View]) -> Vec<BrokerInfo> {
-    let mut unheard = BTreeMap::new();
-    for broker in credible(views, best(views)).flat_map(View::brokers) {
-        if !has_answered(views, broker.id) {
-            unheard.insert(broker.id, broker);
+pub(super) fn unresponsive_brokers(views: &[MetadataView]) -> Vec<BrokerInfo> {
+    let mut missing = BTreeMap::new();
+    for broker in credible(views, best(views)).flat_map(MetadataView::brokers) {
+        if !has_responded(views, broker.id) {
+            missing.insert(broker.id, broker);
         }
     }
-    unheard.into_values().collect()
+    missing.into_values().collect()
 }
 
 /// Whether the epochs in `known` no longer exist, as after a restore: every broker reports lower ones, or the very
 /// leaders of those epochs do.
 pub(super) fn have_epochs_restarted(
-    views: &[View],
+    views: &[MetadataView],
     merged: &MetadataResponse,
     known: &MetadataResponse,
 ) -> bool {
     let lost = newer(merged, known);
     let mut leaders = lost.iter().map(|found| found.partition.leader_id);
-    leaders.all(|id| has_answered(views, id)) || unheard(views).is_empty()
+    leaders.all(|id| has_responded(views, id)) || unresponsive_brokers(views).is_empty()
 }
 
 #[cfg(test)]
@@ -220,7 +228,7 @@ mod tests {
     /// A name, an id, and each partition's leader and epoch.
     type Topic<'a> = (&'a str, u8, &'a [(i32, i32)]);
 
-    fn view(of: i32, brokers: &[i32], topics: &[Topic<'_>]) -> View {
+    fn view(of: i32, brokers: &[i32], topics: &[Topic<'_>]) -> MetadataView {
         let brokers = brokers.iter().map(|id| {
             message!(MetadataResponseBroker {
                 node_id: *id,
@@ -246,7 +254,7 @@ mod tests {
             brokers: brokers.collect(),
             topics: topics.collect()
         });
-        View::new(format!("b:{of}"), response)
+        MetadataView::new(format!("b:{of}"), response)
     }
 
     fn leaders(response: &MetadataResponse) -> Vec<i32> {
@@ -298,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_topic_of_any_credible_broker_is_added() {
-        let all = |views: &[View]| {
+        let all = |views: &[MetadataView]| {
             let mut merged = merge(views, best(views));
             add_all_topics(&mut merged, views, best(views));
             let topics = merged.topics.into_iter();

@@ -75,7 +75,7 @@ impl ConsumerBuilder {
     /// Skips aborted transactions and waits for open ones to end (`isolation.level=read_committed`). The default is
     /// `read_uncommitted`, as in Kafka's Java client.
     pub fn read_committed(mut self) -> Self {
-        self.options.committed_only = true;
+        self.options.read_committed = true;
         self
     }
 

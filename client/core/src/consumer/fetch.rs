@@ -28,13 +28,13 @@ use tokio::task::JoinError;
 use super::memory::Reservation;
 use super::options::{FetchOptions, PartitionKey};
 use crate::buffer_pool::BufferPool;
-use crate::cluster::{DedicatedConnections, cap};
+use crate::cluster::{DedicatedConnections, max_version};
 use crate::error::RequestError;
 use crate::record::{ConsumedRecord, RecordHeader};
 
 /// The memory limit for the decompressed records of one response. A single record above it is an
 /// error.
-const HELD_BYTES_MAX: usize = 256 << 20;
+const DECODED_BYTES_MAX: usize = 256 << 20;
 
 /// An uncompressed response within both limits is unpacked in about 200 µs.
 const INLINE_BYTES_MAX: usize = 2 << 20;
@@ -47,7 +47,7 @@ const RECORD_BYTES_MIN: usize = 7;
 
 /// One partition of a Fetch request.
 #[derive(Clone, Debug)]
-pub(super) struct Want {
+pub(super) struct PartitionRequest {
     pub key: PartitionKey,
     /// Keeps a recreated topic from being read at its predecessor's offset.
     pub topic_id: Option<Uuid>,
@@ -55,19 +55,19 @@ pub(super) struct Want {
     /// From the metadata, or -1. A leader in another epoch refuses the request.
     pub leader_epoch: i32,
     /// The partition's seek epoch, which identifies responses to requests from before a seek.
-    pub epoch: u64,
+    pub seek_epoch: u64,
 }
 
 /// The result for one partition.
 #[derive(Debug)]
-pub(super) struct Got {
-    pub want: Want,
-    pub result: Result<Taken, Trouble>,
+pub(super) struct PartitionResult {
+    pub requested: PartitionRequest,
+    pub result: Result<FetchedRecords, PartitionFetchError>,
 }
 
 /// The decoded records of a partition, and the next fetch offset.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct FetchedRecords {
     pub records: Vec<ConsumedRecord>,
     pub next_offset: i64,
     pub high_watermark: i64,
@@ -79,60 +79,63 @@ pub(super) struct Taken {
 }
 
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum PartitionFetchError {
     Refused(ErrorCode),
     Corrupt(RecordsError),
 }
 
 /// The result of one Fetch request, with the partitions that it requested.
 #[derive(Debug)]
-pub(super) struct Fetched {
-    pub wants: Vec<Want>,
-    pub result: Result<Vec<Got>, RequestError>,
+pub(super) struct FetchResult {
+    pub requests: Vec<PartitionRequest>,
+    pub result: Result<Vec<PartitionResult>, RequestError>,
 }
 
 /// Fetches several partitions from one broker. The timeout includes the broker's maximum wait.
 pub(super) async fn fetch(
     connections: Arc<DedicatedConnections>,
     leader: i32,
-    mut wants: Vec<Want>,
+    mut requests: Vec<PartitionRequest>,
     mut options: FetchOptions,
     memory: Reservation,
-) -> Fetched {
+) -> FetchResult {
     options.bytes_max = options.bytes_max.min(memory.response_bytes());
     options.min_bytes = options.min_bytes.min(memory.response_bytes());
-    let first = whose_turn(&wants);
-    wants.rotate_left(first);
-    let (result, wants) = match ask(&connections, leader, &wants, &options).await {
-        Ok(response) => unpacked(response, wants, memory).await,
-        Err(error) => (Err(error), wants),
+    let first = first_partition_index(&requests);
+    requests.rotate_left(first);
+    let (result, requests) = match send_request(&connections, leader, &requests, &options).await {
+        Ok(response) => unpack_response(response, requests, memory).await,
+        Err(error) => (Err(error), requests),
     };
-    Fetched { wants, result }
+    FetchResult { requests, result }
 }
 
-async fn ask(
+async fn send_request(
     connections: &DedicatedConnections,
     leader: i32,
-    wants: &[Want],
+    requests: &[PartitionRequest],
     options: &FetchOptions,
 ) -> Result<FetchResponse, RequestError> {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for want in wants {
+    for requested in requests {
         let partition = message!(FetchPartition {
-            partition: want.key.1,
-            current_leader_epoch: want.leader_epoch,
-            fetch_offset: want.offset,
+            partition: requested.key.1,
+            current_leader_epoch: requested.leader_epoch,
+            fetch_offset: requested.offset,
             last_fetched_epoch: -1,
             log_start_offset: -1,
             partition_max_bytes: options.partition_bytes_max,
         });
         // A topic's partitions are adjacent, except that the topic in which the rotation starts is
         // listed twice.
-        match topics.last_mut().filter(|last| *last.topic == *want.key.0) {
+        match topics
+            .last_mut()
+            .filter(|last| *last.topic == *requested.key.0)
+        {
             Some(last) => last.partitions.push(partition),
             None => topics.push(message!(FetchTopic {
-                topic: (&*want.key.0).into(),
-                topic_id: want.topic_id.unwrap_or_default(),
+                topic: (&*requested.key.0).into(),
+                topic_id: requested.topic_id.unwrap_or_default(),
                 partitions: vec![partition],
             })),
         }
@@ -142,22 +145,25 @@ async fn ask(
         max_wait_ms: i32::try_from(options.max_wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.min_bytes,
         max_bytes: options.bytes_max,
-        isolation_level: i8::from(options.committed_only),
+        isolation_level: i8::from(options.read_committed),
         session_epoch: -1,
         rack_id: options.rack.as_deref().unwrap_or_default().into(),
         topics: topics,
     });
     let cluster = &connections.cluster;
     let connection = cluster.connection(leader, connections.purpose).await?;
-    let cap = match wants.iter().all(|want| want.topic_id.is_some()) {
-        true => cap::FETCH_BY_ID,
-        false => cap::FETCH,
+    let version = match requests
+        .iter()
+        .all(|requested| requested.topic_id.is_some())
+    {
+        true => max_version::FETCH_BY_ID,
+        false => max_version::FETCH,
     };
     let timeout = cluster.settings.request_timeout + options.max_wait;
-    let response = connection.call(&request, cap, timeout).await?;
+    let response = connection.call(&request, version, timeout).await?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
-        code => Err(connection.refused("Fetch", code)),
+        code => Err(connection.broker_error("Fetch", code)),
     }
 }
 
@@ -186,17 +192,23 @@ fn is_quick_to_unpack(response: &FetchResponse) -> bool {
 }
 
 /// Responses that take longer are unpacked on a blocking thread.
-async fn unpacked(
+async fn unpack_response(
     response: FetchResponse,
-    wants: Vec<Want>,
+    requests: Vec<PartitionRequest>,
     memory: Reservation,
-) -> (Result<Vec<Got>, RequestError>, Vec<Want>) {
+) -> (
+    Result<Vec<PartitionResult>, RequestError>,
+    Vec<PartitionRequest>,
+) {
     if is_quick_to_unpack(&response) {
-        return (Ok(unpack(response, &wants, HELD_BYTES_MAX, memory)), wants);
+        return (
+            Ok(unpack(response, &requests, DECODED_BYTES_MAX, memory)),
+            requests,
+        );
     }
     let unpacking = tokio::task::spawn_blocking(move || {
-        let got = unpack(response, &wants, HELD_BYTES_MAX, memory);
-        (Ok(got), wants)
+        let results = unpack(response, &requests, DECODED_BYTES_MAX, memory);
+        (Ok(results), requests)
     });
     match unpacking.await.map_err(JoinError::try_into_panic) {
         Ok(unpacked) => unpacked,
@@ -208,73 +220,80 @@ async fn unpacked(
 
 fn unpack(
     response: FetchResponse,
-    wants: &[Want],
-    held_bytes_max: usize,
+    requests: &[PartitionRequest],
+    decoded_bytes_max: usize,
     memory: Reservation,
-) -> Vec<Got> {
-    let mut answered = Vec::with_capacity(wants.len());
-    let names: HashMap<Uuid, &str> = wants
+) -> Vec<PartitionResult> {
+    let mut answered = Vec::with_capacity(requests.len());
+    let names: HashMap<Uuid, &str> = requests
         .iter()
-        .filter_map(|want| Some((want.topic_id?, &*want.key.0)))
+        .filter_map(|requested| Some((requested.topic_id?, &*requested.key.0)))
         .collect();
-    let by_partition: HashMap<(&str, i32), &Want> = wants
+    let by_partition: HashMap<(&str, i32), &PartitionRequest> = requests
         .iter()
-        .map(|want| ((&*want.key.0, want.key.1), want))
+        .map(|requested| ((&*requested.key.0, requested.key.1), requested))
         .collect();
     for topic in response.responses {
         let name = names.get(&topic.topic_id).copied().unwrap_or(&topic.topic);
         for partition in topic.partitions {
-            if let Some(want) = by_partition.get(&(name, partition.partition_index)) {
-                answered.push((*want, partition));
+            if let Some(requested) = by_partition.get(&(name, partition.partition_index)) {
+                answered.push((*requested, partition));
             }
         }
     }
-    let mut room = Room::new(held_bytes_max);
-    (room.reserved, room.buffers) = (memory.bytes(), memory.buffers());
+    let mut budget = DecodeBudget::new(decoded_bytes_max);
+    (budget.reserved, budget.buffers) = (memory.bytes(), memory.buffers());
     let mut received = 0;
-    let got = answered.into_iter().map(|(want, partition)| {
+    let results = answered.into_iter().map(|(requested, partition)| {
         let result = match ErrorCode::from_code(partition.error_code) {
             ErrorCode::None => {
                 let bytes = partition.records.unwrap_or_default();
                 received += bytes.len();
-                let aborted = Aborted::new(partition.aborted_transactions);
-                let read = read_records(bytes, want, aborted, &mut room);
-                read.map_err(Trouble::Corrupt).map(|records| Taken {
-                    high_watermark: partition.high_watermark,
-                    preferred_replica: Some(partition.preferred_read_replica).filter(|id| *id >= 0),
-                    ..records
-                })
+                let aborted = AbortedTransactionFilter::new(partition.aborted_transactions);
+                let read = read_records(bytes, requested, aborted, &mut budget);
+                read.map_err(PartitionFetchError::Corrupt)
+                    .map(|records| FetchedRecords {
+                        high_watermark: partition.high_watermark,
+                        preferred_replica: Some(partition.preferred_read_replica)
+                            .filter(|id| *id >= 0),
+                        ..records
+                    })
             }
-            code => Err(Trouble::Refused(code)),
+            code => Err(PartitionFetchError::Refused(code)),
         };
-        Got {
-            want: want.clone(),
+        PartitionResult {
+            requested: requested.clone(),
             result,
         }
     });
-    let mut got: Vec<Got> = got.collect();
-    let memory = Arc::new(memory.settle(received, room.read, room.decoded));
-    for taken in got.iter_mut().filter_map(|got| got.result.as_mut().ok()) {
-        taken.memory = Some(Arc::clone(&memory));
+    let mut results: Vec<PartitionResult> = results.collect();
+    let memory = Arc::new(memory.settle(received, budget.read, budget.decoded));
+    for fetched in results
+        .iter_mut()
+        .filter_map(|results| results.result.as_mut().ok())
+    {
+        fetched.memory = Some(Arc::clone(&memory));
     }
-    got
+    results
 }
 
 /// The index of the partition to request first. Only the first partition with records may exceed
 /// the response's size limits and use the whole memory budget. The choice changes whenever an
 /// offset advances, so no partition starves.
-fn whose_turn(wants: &[Want]) -> usize {
+fn first_partition_index(requests: &[PartitionRequest]) -> usize {
     let mut hasher = DefaultHasher::new();
-    wants.iter().for_each(|want| hasher.write_i64(want.offset));
-    let turn = hasher.finish() % wants.len().max(1) as u64;
+    requests
+        .iter()
+        .for_each(|requested| hasher.write_i64(requested.offset));
+    let turn = hasher.finish() % requests.len().max(1) as u64;
     usize::try_from(turn).unwrap_or_default()
 }
 
 /// The memory that is still available for decoding one response.
 #[derive(Debug)]
-struct Room {
-    all: usize,
-    left: usize,
+struct DecodeBudget {
+    total: usize,
+    remaining: usize,
     /// No further batch is read once `read` and `decoded` exceed this.
     reserved: usize,
     /// The size of the batches that were read, as received.
@@ -284,11 +303,11 @@ struct Room {
     buffers: Arc<BufferPool>,
 }
 
-impl Room {
-    fn new(all: usize) -> Room {
-        Room {
-            all,
-            left: all,
+impl DecodeBudget {
+    fn new(total: usize) -> DecodeBudget {
+        DecodeBudget {
+            total,
+            remaining: total,
             reserved: usize::MAX,
             read: 0,
             decoded: 0,
@@ -296,14 +315,14 @@ impl Room {
         }
     }
 
-    fn take(&mut self, bytes: usize) {
-        self.left = self.left.saturating_sub(bytes);
+    fn consume(&mut self, bytes: usize) {
+        self.remaining = self.remaining.saturating_sub(bytes);
     }
 
     fn open(&self, batch: &Bytes) -> Result<Records, RecordsError> {
         Records::open_with(batch, |codec, compressed| {
             let (mut buffer, lease) = self.buffers.take();
-            codec.decompress_into(compressed, self.left, &mut buffer)?;
+            codec.decompress_into(compressed, self.remaining, &mut buffer)?;
             Ok(lease.freeze(buffer))
         })
     }
@@ -321,75 +340,75 @@ impl Room {
             .min(free / size_of::<ConsumedRecord>())
     }
 
-    fn is_untouched(&self) -> bool {
-        self.left == self.all
+    fn is_unused(&self) -> bool {
+        self.remaining == self.total
     }
 }
 
 /// Filters out the aborted transactions that a response lists, as its batches are read in order.
 #[derive(Debug)]
-pub(crate) struct Aborted {
+pub(crate) struct AbortedTransactionFilter {
     /// The transactions that have not begun yet, sorted by first offset.
-    coming: Peekable<IntoIter<AbortedTransaction>>,
+    upcoming: Peekable<IntoIter<AbortedTransaction>>,
     /// The IDs of the producers that are inside an aborted transaction.
-    begun: HashSet<i64>,
+    aborting_producers: HashSet<i64>,
 }
 
-impl Aborted {
-    pub fn new(named: Option<Vec<AbortedTransaction>>) -> Aborted {
-        let mut named = named.unwrap_or_default();
-        named.sort_by_key(|aborted| aborted.first_offset);
-        Aborted {
-            coming: named.into_iter().peekable(),
-            begun: HashSet::new(),
+impl AbortedTransactionFilter {
+    pub fn new(listed: Option<Vec<AbortedTransaction>>) -> AbortedTransactionFilter {
+        let mut listed = listed.unwrap_or_default();
+        listed.sort_by_key(|aborted| aborted.first_offset);
+        AbortedTransactionFilter {
+            upcoming: listed.into_iter().peekable(),
+            aborting_producers: HashSet::new(),
         }
     }
 
     /// Advances to the next batch, and returns whether the application may see its records.
-    pub fn shows(&mut self, next: &BatchHeader) -> bool {
+    pub fn is_visible(&mut self, next: &BatchHeader) -> bool {
         let begins = |aborted: &AbortedTransaction| aborted.first_offset <= next.last_offset();
-        while let Some(aborted) = self.coming.next_if(begins) {
-            self.begun.insert(aborted.producer_id);
+        while let Some(aborted) = self.upcoming.next_if(begins) {
+            self.aborting_producers.insert(aborted.producer_id);
         }
         if next.attributes.is_control() {
-            self.begun.remove(&next.producer_id);
+            self.aborting_producers.remove(&next.producer_id);
             return false;
         }
-        !(next.attributes.is_transactional() && self.begun.contains(&next.producer_id))
+        !(next.attributes.is_transactional() && self.aborting_producers.contains(&next.producer_id))
     }
 }
 
 fn read_records(
     bytes: Bytes,
-    want: &Want,
-    mut aborted: Aborted,
-    room: &mut Room,
-) -> Result<Taken, RecordsError> {
-    let mut out = Taken {
-        records: Vec::with_capacity(room.expected_records(&bytes)),
-        next_offset: want.offset,
-        ..Taken::default()
+    requested: &PartitionRequest,
+    mut aborted: AbortedTransactionFilter,
+    budget: &mut DecodeBudget,
+) -> Result<FetchedRecords, RecordsError> {
+    let mut out = FetchedRecords {
+        records: Vec::with_capacity(budget.expected_records(&bytes)),
+        next_offset: requested.offset,
+        ..FetchedRecords::default()
     };
     for batch in batches(bytes) {
-        if room.read + room.decoded > room.reserved {
+        if budget.read + budget.decoded > budget.reserved {
             break;
         }
         let (header, bytes) = batch?;
         verify_checksum(&bytes, &header)?;
         let mut end = header.next_offset();
-        if aborted.shows(&header) {
-            match room.open(&bytes) {
+        if aborted.is_visible(&header) {
+            match budget.open(&bytes) {
                 Err(RecordsError::Compression(CompressionError::TooLarge { .. })) => {
-                    if !room.is_untouched() {
+                    if !budget.is_unused() {
                         break;
                     }
-                    end = read_portion(&bytes, want, room, &mut out.records)?.unwrap_or(end);
+                    end = read_portion(&bytes, requested, budget, &mut out.records)?.unwrap_or(end);
                 }
-                records => take_records(&records?, want, room, &mut out.records)?,
+                records => take_records(&records?, requested, budget, &mut out.records)?,
             }
         }
         if end > out.next_offset {
-            room.read += bytes.len();
+            budget.read += bytes.len();
             // Offsets that compaction has removed count towards the later epoch, whose end they cannot exceed.
             let epoch = header.partition_leader_epoch;
             if out.epochs.last().is_none_or(|(_, last)| *last != epoch) {
@@ -409,42 +428,42 @@ fn read_records(
 /// offset. Returns the offset after them.
 fn read_portion(
     batch: &Bytes,
-    want: &Want,
-    room: &mut Room,
+    requested: &PartitionRequest,
+    budget: &mut DecodeBudget,
     out: &mut Vec<ConsumedRecord>,
 ) -> Result<Option<i64>, RecordsError> {
-    let mut portions = Portions::open(batch, want.offset, room.left, &|_| true)?;
-    room.take(room.left);
+    let mut portions = Portions::open(batch, requested.offset, budget.remaining, &|_| true)?;
+    budget.consume(budget.remaining);
     if let Some(portion) = portions.next().transpose()? {
-        take_records(&portion, want, room, out)?;
+        take_records(&portion, requested, budget, out)?;
     }
     Ok(out.last().map(|last| last.offset + 1))
 }
 
 fn take_records(
     records: &Records,
-    want: &Want,
-    room: &mut Room,
+    requested: &PartitionRequest,
+    budget: &mut DecodeBudget,
     out: &mut Vec<ConsumedRecord>,
 ) -> Result<(), RecordsError> {
-    room.take(records.bytes());
+    budget.consume(records.bytes());
     let before = out.len();
     for record in records {
         let record = record?;
-        if record.offset < want.offset {
+        if record.offset < requested.offset {
             continue;
         }
-        room.decoded +=
+        budget.decoded +=
             size_of::<ConsumedRecord>() + record.headers.len() * size_of::<RecordHeader>();
-        out.push(ConsumedRecord::of(
+        out.push(ConsumedRecord::from_batch(
             &record,
             records,
-            &want.key.0,
-            want.key.1,
+            &requested.key.0,
+            requested.key.1,
         ));
     }
     if out.len() > before && records.header().attributes.compression() != Some(Compression::None) {
-        room.decoded += records.bytes();
+        budget.decoded += records.bytes();
     }
     Ok(())
 }
@@ -471,22 +490,25 @@ mod tests {
         builder.build().unwrap().to_vec()
     }
 
-    fn want(offset: i64) -> Want {
-        Want {
+    fn requested(offset: i64) -> PartitionRequest {
+        PartitionRequest {
             key: ("t".into(), 0),
             topic_id: None,
             offset,
             leader_epoch: -1,
-            epoch: 0,
+            seek_epoch: 0,
         }
     }
 
-    fn read_all(bytes: Bytes, want: &Want) -> Result<Taken, RecordsError> {
+    fn read_all(
+        bytes: Bytes,
+        requested: &PartitionRequest,
+    ) -> Result<FetchedRecords, RecordsError> {
         read_records(
             bytes,
-            want,
-            Aborted::new(None),
-            &mut Room::new(HELD_BYTES_MAX),
+            requested,
+            AbortedTransactionFilter::new(None),
+            &mut DecodeBudget::new(DECODED_BYTES_MAX),
         )
     }
 
@@ -497,7 +519,7 @@ mod tests {
             batch(13, &["commit"], true),
         ]
         .concat();
-        let read = read_all(bytes.into(), &want(11)).unwrap();
+        let read = read_all(bytes.into(), &requested(11)).unwrap();
         let offsets: Vec<i64> = read.records.iter().map(|record| record.offset).collect();
         assert_eq!((offsets, read.next_offset), (vec![11, 12], 14));
         assert_eq!(read.records[0].headers, [("h".to_owned(), None)]);
@@ -530,8 +552,13 @@ mod tests {
             })
         };
         // The list is unordered, and one transaction's marker is not in the response.
-        let aborted = Aborted::new(Some(vec![aborted(5, 8), aborted(0, 7)]));
-        let read = read_records(bytes.into(), &want(-1), aborted, &mut Room::new(1 << 20));
+        let aborted = AbortedTransactionFilter::new(Some(vec![aborted(5, 8), aborted(0, 7)]));
+        let read = read_records(
+            bytes.into(),
+            &requested(-1),
+            aborted,
+            &mut DecodeBudget::new(1 << 20),
+        );
         let read = read.unwrap();
         let offsets: Vec<i64> = read.records.iter().map(|record| record.offset).collect();
         assert_eq!((offsets, read.next_offset), (vec![-1, 1, 4], 6));
@@ -567,7 +594,7 @@ mod tests {
     fn a_batch_cut_short_is_for_the_next_fetch() {
         let mut bytes = [batch(0, &["a"], false), batch(1, &["b"], false)].concat();
         bytes.truncate(bytes.len() - 1);
-        let read = read_all(bytes.into(), &want(0)).unwrap();
+        let read = read_all(bytes.into(), &requested(0)).unwrap();
         assert_eq!((read.records.len(), read.next_offset), (1, 1));
     }
 
@@ -575,24 +602,29 @@ mod tests {
     fn a_changed_byte_is_an_error_not_a_record() {
         let mut bytes = batch(0, &["abc"], false);
         *bytes.last_mut().unwrap() ^= 1;
-        assert!(read_all(bytes.into(), &want(0)).is_err());
+        assert!(read_all(bytes.into(), &requested(0)).is_err());
     }
 
     #[test]
-    fn a_batch_that_is_too_much_for_memory_is_read_in_portions() {
+    fn a_batch_that_exceeds_the_memory_limit_is_read_in_portions() {
         let bytes = Bytes::from(batch(10, &["a", "b", "c", "d", "e"], false));
-        let read = |from, room| {
-            let aborted = Aborted::new(None);
-            read_records(bytes.clone(), &want(from), aborted, &mut Room::new(room))
+        let read = |from, budget| {
+            let aborted = AbortedTransactionFilter::new(None);
+            read_records(
+                bytes.clone(),
+                &requested(from),
+                aborted,
+                &mut DecodeBudget::new(budget),
+            )
         };
         let mut offsets = Vec::new();
         let mut next = 11;
         while next < 15 {
-            let taken = read(next, 30).unwrap();
-            assert_eq!(taken.records.len(), 2);
-            offsets.extend(taken.records.iter().map(|record| record.offset));
-            assert!(taken.next_offset > next);
-            next = taken.next_offset;
+            let fetched = read(next, 30).unwrap();
+            assert_eq!(fetched.records.len(), 2);
+            offsets.extend(fetched.records.iter().map(|record| record.offset));
+            assert!(fetched.next_offset > next);
+            next = fetched.next_offset;
         }
         assert_eq!(offsets, [11, 12, 13, 14]);
         let refused = read(10, 5).unwrap_err();
@@ -605,51 +637,54 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_too_much_for_memory_is_read_by_turns() {
+    fn partitions_take_turns_if_a_response_exceeds_the_memory_limit() {
         // Three partitions have two batches each, and only one batch fits into memory at a time.
-        let topic = |wants: &[Want]| {
-            let partition = |want: &Want| {
+        let topic = |requests: &[PartitionRequest]| {
+            let partition = |requested: &PartitionRequest| {
                 let both = [
                     batch(0, &["a", "b", "c"], false),
                     batch(3, &["d", "e", "f"], false),
                 ];
-                let behind = both.into_iter().skip(want.offset as usize / 3).flatten();
+                let behind = both
+                    .into_iter()
+                    .skip(requested.offset as usize / 3)
+                    .flatten();
                 message!(PartitionData {
-                    partition_index: want.key.1,
+                    partition_index: requested.key.1,
                     high_watermark: 6,
                     records: Some(behind.collect::<Vec<u8>>().into()),
                 })
             };
             message!(FetchableTopicResponse {
                 topic: "t".into(),
-                partitions: wants.iter().map(partition).collect(),
+                partitions: requests.iter().map(partition).collect(),
             })
         };
         let (mut offsets, mut answers) = ([0; 3], 0);
         while offsets != [6; 3] {
-            let mut wants: Vec<Want> = (0..)
+            let mut requests: Vec<PartitionRequest> = (0..)
                 .zip(offsets)
-                .map(|(partition, offset)| Want {
+                .map(|(partition, offset)| PartitionRequest {
                     key: ("t".into(), partition),
-                    ..want(offset)
+                    ..requested(offset)
                 })
                 .collect();
-            let first = whose_turn(&wants);
-            wants.rotate_left(first);
+            let first = first_partition_index(&requests);
+            requests.rotate_left(first);
             let response = message!(FetchResponse {
-                responses: vec![topic(&wants)],
+                responses: vec![topic(&requests)],
             });
             let got = unpack(
                 response,
-                &wants,
+                &requests,
                 50,
                 FetchMemory::new(1 << 20).reserve(1).unwrap(),
             );
             let mut records = 0;
             for got in got {
-                let taken = got.result.unwrap();
-                records += taken.records.len();
-                offsets[got.want.key.1 as usize] = taken.next_offset;
+                let fetched = got.result.unwrap();
+                records += fetched.records.len();
+                offsets[got.requested.key.1 as usize] = fetched.next_offset;
             }
             assert_eq!(records, 3);
             answers += 1;
@@ -662,14 +697,19 @@ mod tests {
         let value = "x".repeat(10_000);
         let bytes: Bytes = (0..10).flat_map(|at| batch(at, &[&value], false)).collect();
         for (reserved, records) in [(0, 1), (25_000, 3), (200_000, 10)] {
-            let mut room = Room {
+            let mut budget = DecodeBudget {
                 reserved,
-                ..Room::new(HELD_BYTES_MAX)
+                ..DecodeBudget::new(DECODED_BYTES_MAX)
             };
-            let taken =
-                read_records(bytes.clone(), &want(0), Aborted::new(None), &mut room).unwrap();
+            let fetched = read_records(
+                bytes.clone(),
+                &requested(0),
+                AbortedTransactionFilter::new(None),
+                &mut budget,
+            )
+            .unwrap();
             assert_eq!(
-                (taken.records.len(), taken.next_offset),
+                (fetched.records.len(), fetched.next_offset),
                 (records, records as i64)
             );
         }

@@ -11,13 +11,13 @@ use logd_proto::{ErrorCode, Uuid};
 use tokio::time::Instant;
 
 use super::backoff::{Backoff, WaitClock};
-use super::errands::{Done, Errand, Errands};
-use super::fetch::{Got, Trouble, Want, fetch};
+use super::fetch::{PartitionFetchError, PartitionRequest, PartitionResult, fetch};
 use super::memory::{FetchMemory, Reservation};
 use super::options::{FetchOptions, PartitionKey, Position, Positions, StartAt};
 use super::partition::{FetchPosition, PartitionState};
-use super::seek::{Found, Sought, look_up};
-use super::stream::one_by_one;
+use super::requests::{Completion, InFlightRequests, RequestKey};
+use super::seek::{OffsetLookup, OffsetLookupResult, resolve_offsets};
+use super::stream::record_stream;
 use super::validation::{EpochEnd, epoch_ends};
 use crate::cluster::{Cluster, DedicatedConnections, TopicInfo};
 use crate::error::{ConsumeError, MetadataError};
@@ -28,7 +28,7 @@ use crate::telemetry::PartitionMetrics;
 const LOG_TARGET: &str = "logd_client::consumer::fetcher";
 
 /// A resumed partition waits for the fetch in flight, so fetches that leave out a paused one are short.
-const WAIT_BESIDE_PAUSED: Duration = Duration::from_millis(50);
+const MAX_WAIT_WHILE_PAUSED: Duration = Duration::from_millis(50);
 
 /// After a follower fails, leaders serve all fetches for this long.
 const FOLLOWER_BACKOFF: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ pub struct Consumer {
     next_epoch: u64,
     /// The partitions that may have records to return, in turn.
     ready: VecDeque<PartitionKey>,
-    errands: Errands,
+    requests: InFlightRequests,
     pub(super) memory: Arc<FetchMemory>,
     /// Covers the records that were returned last, until the next call.
     pub(super) returned: Option<Arc<Reservation>>,
@@ -60,18 +60,18 @@ pub struct Consumer {
     next_discovery: Instant,
     followers_allowed_at: Instant,
     /// The last error that is being retried.
-    trouble: Option<(PartitionKey, ConsumeError)>,
-    waited: WaitClock,
+    retrying_error: Option<(PartitionKey, ConsumeError)>,
+    wait_clock: WaitClock,
 }
 
 /// The requests for one broker.
 #[derive(Default)]
-struct Plan {
-    wants: Vec<Want>,
-    sought: Vec<Sought>,
+struct BrokerRequests {
+    fetches: Vec<PartitionRequest>,
+    offset_lookups: Vec<OffsetLookup>,
     /// Positions that a new leader must confirm, with their leader epochs.
-    unvalidated: Vec<(Want, i32)>,
-    holds_back: bool,
+    unvalidated: Vec<(PartitionRequest, i32)>,
+    omits_partitions: bool,
 }
 
 impl Consumer {
@@ -87,14 +87,14 @@ impl Consumer {
             partitions: BTreeMap::new(),
             next_epoch: 0,
             ready: VecDeque::new(),
-            errands: Errands::default(),
+            requests: InFlightRequests::default(),
             has_work: false,
             stale: BTreeSet::new(),
             followed: BTreeMap::new(),
             next_discovery: Instant::now(),
             followers_allowed_at: Instant::now(),
-            trouble: None,
-            waited: WaitClock::default(),
+            retrying_error: None,
+            wait_clock: WaitClock::default(),
         }
     }
 
@@ -109,11 +109,11 @@ impl Consumer {
                 .and_then(|info| info.uuid())
                 == Some(*id)
         });
-        self.assign_in(key, start, topic_id);
+        self.assign_with_topic_id(key, start, topic_id);
     }
 
     /// `topic_id` names the topic that an offset in `start` belongs to.
-    pub(super) fn assign_in(
+    pub(super) fn assign_with_topic_id(
         &mut self,
         key: PartitionKey,
         start: StartAt,
@@ -186,7 +186,7 @@ impl Consumer {
         let was_paused = std::mem::take(&mut state.is_paused);
         self.has_work |= was_paused;
         if let Some(backoff) = state.backoff.as_mut().filter(|_| was_paused) {
-            backoff.on_resume(self.waited.read());
+            backoff.on_resume(self.wait_clock.read());
         }
         if state.has_records() && !self.ready.contains(&key) {
             self.ready.push_back(key);
@@ -198,7 +198,7 @@ impl Consumer {
     pub fn unassign(&mut self, topic: &str, partition: i32) {
         let key = (topic.into(), partition);
         self.partitions.remove(&key);
-        self.trouble.take_if(|(failed, _)| *failed == key);
+        self.retrying_error.take_if(|(failed, _)| *failed == key);
     }
 
     /// Clears the assignment.
@@ -206,7 +206,7 @@ impl Consumer {
         self.partitions.clear();
         self.ready.clear();
         self.followed.clear();
-        self.trouble = None;
+        self.retrying_error = None;
     }
 
     /// Returns the currently assigned topics and partitions.
@@ -231,8 +231,8 @@ impl Consumer {
 
     /// Returns the fetch error that is currently being retried, if any. [`next_batch`](Consumer::next_batch) returns
     /// it when the client's retry policy is exhausted. The application's time between two calls does not count.
-    pub fn trouble(&self) -> Option<&ConsumeError> {
-        self.trouble.as_ref().map(|(_, error)| error)
+    pub fn retrying_error(&self) -> Option<&ConsumeError> {
+        self.retrying_error.as_ref().map(|(_, error)| error)
     }
 
     /// Returns the next records of one partition, like Kafka's `poll`. Waits until records arrive, and forever if no
@@ -276,15 +276,15 @@ impl Consumer {
             self.send_requests(true);
             self.check_positions()?;
             let wake_at = self.next_attempt();
-            let waiting = self.waited.run();
-            let done = tokio::select! {
-                Some(done) = self.errands.next() => Some(done),
+            let waiting = self.wait_clock.run();
+            let completion = tokio::select! {
+                Some(completion) = self.requests.next() => Some(completion),
                 () = self.memory.changed.notified(), if self.blocked_at.is_some() => None,
                 () = tokio::time::sleep_until(wake_at) => None,
             };
             drop(waiting);
-            if let Some(done) = done {
-                self.on_response(done)?;
+            if let Some(completion) = completion {
+                self.on_response(completion)?;
             }
         }
     }
@@ -294,7 +294,7 @@ impl Consumer {
     pub fn stream(
         &mut self,
     ) -> impl Stream<Item = Result<ConsumedRecord, ConsumeError>> + Send + Unpin {
-        one_by_one(self, |this| async { (this.next_batch_of(1).await, this) })
+        record_stream(self, |this| async { (this.next_batch_of(1).await, this) })
     }
 
     pub(super) fn assigned(&self) -> impl Iterator<Item = &PartitionKey> {
@@ -396,58 +396,69 @@ impl Consumer {
         if self.next_discovery <= now {
             self.next_discovery = now + self.cluster.discovery_interval();
             self.stale.extend(self.followed.keys().cloned());
-            self.renew_leaders();
+            self.refresh_leaders();
         }
         let mut plans = Vec::from_iter(self.plan(now));
         plans.sort_by_key(|(broker, _)| *broker <= self.last_served);
         let brokers = plans.len();
         for (broker, plan) in plans {
-            if !plan.wants.is_empty()
+            if !plan.fetches.is_empty()
                 && let Some(memory) = self.reserve(brokers, is_drained)
             {
                 self.last_served = broker;
                 let mut options = self.options.clone();
                 options.rack.take_if(|_| now < self.followers_allowed_at);
-                if plan.holds_back {
-                    options.max_wait = options.max_wait.min(WAIT_BESIDE_PAUSED);
+                if plan.omits_partitions {
+                    options.max_wait = options.max_wait.min(MAX_WAIT_WHILE_PAUSED);
                 }
                 let fetch = fetch(
                     Arc::clone(&self.connections),
                     broker,
-                    plan.wants,
+                    plan.fetches,
                     options,
                     memory,
                 );
-                self.errands
-                    .begin(Errand::Fetch(broker), async { Done::Fetched(fetch.await) });
-            }
-            if !plan.unvalidated.is_empty() && !self.errands.has(&Errand::Validate(broker)) {
-                let ends = epoch_ends(Arc::clone(&self.cluster), broker, plan.unvalidated);
-                self.errands.begin(Errand::Validate(broker), async {
-                    Done::Validated(ends.await)
+                self.requests.spawn(RequestKey::Fetch(broker), async {
+                    Completion::Fetched(fetch.await)
                 });
             }
-            if !plan.sought.is_empty() {
+            if !plan.unvalidated.is_empty()
+                && !self.requests.contains(&RequestKey::Validate(broker))
+            {
+                let ends = epoch_ends(Arc::clone(&self.cluster), broker, plan.unvalidated);
+                self.requests.spawn(RequestKey::Validate(broker), async {
+                    Completion::Validated(ends.await)
+                });
+            }
+            if !plan.offset_lookups.is_empty() {
                 let cluster = Arc::clone(&self.cluster);
-                let look_up = look_up(cluster, broker, plan.sought, self.options.committed_only);
-                self.errands.begin(Errand::LookUp(broker), async {
-                    Done::LookedUp(look_up.await)
+                let look_up = resolve_offsets(
+                    cluster,
+                    broker,
+                    plan.offset_lookups,
+                    self.options.read_committed,
+                );
+                self.requests.spawn(RequestKey::ListOffsets(broker), async {
+                    Completion::OffsetsListed(look_up.await)
                 });
             }
         }
         for topic in std::mem::take(&mut self.stale) {
             if !self.is_refreshing(&topic) {
-                let (cluster, errand) = (Arc::clone(&self.cluster), Errand::Refresh(topic.clone()));
-                self.errands.begin(errand, async move {
+                let (cluster, request_key) = (
+                    Arc::clone(&self.cluster),
+                    RequestKey::Refresh(topic.clone()),
+                );
+                self.requests.spawn(request_key, async move {
                     let refreshed = cluster.refresh(&topic).await;
-                    Done::Refreshed(topic, refreshed)
+                    Completion::Refreshed(topic, refreshed)
                 });
             }
         }
     }
 
     /// A deposed leader that is cut off from its controller answers fetches without an error, and without records.
-    fn renew_leaders(&mut self) {
+    fn refresh_leaders(&mut self) {
         let mut topics: Vec<Arc<str>> = Vec::new();
         for ((topic, _), state) in &self.partitions {
             if !state.is_held_back() && !self.stale.contains(topic) && topics.last() != Some(topic)
@@ -455,22 +466,22 @@ impl Consumer {
                 topics.push(Arc::clone(topic));
             }
         }
-        if topics.is_empty() || self.errands.has(&Errand::Renew) {
+        if topics.is_empty() || self.requests.contains(&RequestKey::RefreshLeaders) {
             return;
         }
         let cluster = Arc::clone(&self.cluster);
-        self.errands.begin(Errand::Renew, async move {
+        self.requests.spawn(RequestKey::RefreshLeaders, async move {
             let names = Vec::from_iter(topics.iter().map(|topic| &**topic));
             if let Err(error) = cluster.renew(&names).await {
                 tracing::debug!(target: LOG_TARGET, %error, "topic metadata is stale");
             }
-            Done::Renewed
+            Completion::LeadersRefreshed
         });
     }
 
     /// Groups the partitions by broker, leaving out brokers that have such a request in flight.
-    fn plan(&mut self, now: Instant) -> BTreeMap<i32, Plan> {
-        let mut plans: BTreeMap<i32, Plan> = BTreeMap::new();
+    fn plan(&mut self, now: Instant) -> BTreeMap<i32, BrokerRequests> {
+        let mut plans: BTreeMap<i32, BrokerRequests> = BTreeMap::new();
         let mut cached: Option<Arc<TopicInfo>> = None;
         for (key, state) in &self.partitions {
             if state
@@ -488,7 +499,7 @@ impl Consumer {
                 self.stale.insert(Arc::clone(&key.0));
                 continue;
             };
-            let (key, epoch) = (key.clone(), state.epoch);
+            let (key, epoch) = (key.clone(), state.seek_epoch);
             match state.fetch_position {
                 FetchPosition::At(offset) => {
                     let follower = state.preferred_replica.filter(|(_, until)| *until > now);
@@ -498,33 +509,39 @@ impl Consumer {
                     // The epochs of a recreated topic say nothing about this position.
                     let partition = info.partition(key.1).filter(|_| topic_id == info.uuid());
                     let leader_epoch = partition.map_or(-1, |partition| partition.leader_epoch);
-                    let want = Want {
+                    let requested = PartitionRequest {
                         key,
                         topic_id,
                         offset,
                         leader_epoch,
-                        epoch,
+                        seek_epoch: epoch,
                     };
                     if state.is_held_back() {
-                        plan.holds_back = true;
+                        plan.omits_partitions = true;
                     } else if let Some(last) = state.leader_epochs.to_validate(offset, leader_epoch)
                     {
-                        plan.holds_back = true;
+                        plan.omits_partitions = true;
                         plans
                             .entry(leader)
                             .or_default()
                             .unvalidated
-                            .push((want, last));
-                    } else if !self.errands.has(&Errand::Fetch(broker)) {
-                        plan.wants.push(want);
+                            .push((requested, last));
+                    } else if !self.requests.contains(&RequestKey::Fetch(broker)) {
+                        plan.fetches.push(requested);
                     }
                 }
-                FetchPosition::Unresolved(at) if !self.errands.has(&Errand::LookUp(leader)) => {
+                FetchPosition::Unresolved(at)
+                    if !self.requests.contains(&RequestKey::ListOffsets(leader)) =>
+                {
                     plans
                         .entry(leader)
                         .or_default()
-                        .sought
-                        .push(Sought { key, at, epoch });
+                        .offset_lookups
+                        .push(OffsetLookup {
+                            key,
+                            at,
+                            seek_epoch: epoch,
+                        });
                 }
                 FetchPosition::Unresolved(_) | FetchPosition::Missing => {}
             }
@@ -533,7 +550,8 @@ impl Consumer {
     }
 
     fn is_refreshing(&self, topic: &Arc<str>) -> bool {
-        self.errands.has(&Errand::Refresh(Arc::clone(topic)))
+        self.requests
+            .contains(&RequestKey::Refresh(Arc::clone(topic)))
     }
 
     fn next_attempt(&self) -> Instant {
@@ -548,40 +566,46 @@ impl Consumer {
     }
 
     /// Returns the first error. The others recur with the next requests.
-    fn on_response(&mut self, done: Done) -> Result<(), ConsumeError> {
+    fn on_response(&mut self, completion: Completion) -> Result<(), ConsumeError> {
         self.has_work = true;
         let mut first_error = Ok(());
-        match done {
-            Done::Fetched(fetched) => match fetched.result {
+        match completion {
+            Completion::Fetched(fetched) => match fetched.result {
                 Ok(all) => {
-                    for got in all {
-                        first_error = first_error.and(self.on_fetched(got));
+                    for partition in all {
+                        first_error = first_error.and(self.on_fetched(partition));
                     }
                 }
                 Err(error) => {
-                    for want in fetched.wants {
+                    for requested in fetched.requests {
                         if self
-                            .awaiting(&want.key, want.epoch, FetchPosition::At(want.offset))
+                            .awaiting(
+                                &requested.key,
+                                requested.seek_epoch,
+                                FetchPosition::At(requested.offset),
+                            )
                             .is_some()
                         {
                             first_error = first_error
-                                .and(self.on_broker_error(&want.key, error.clone().into()));
+                                .and(self.on_broker_error(&requested.key, error.clone().into()));
                         }
                     }
                 }
             },
-            Done::LookedUp(all) => {
+            Completion::OffsetsListed(all) => {
                 for found in all {
                     first_error = first_error.and(self.on_offset(found));
                 }
             }
-            Done::Validated(all) => {
+            Completion::Validated(all) => {
                 for end in all {
                     first_error = first_error.and(self.on_epoch_end(end));
                 }
             }
-            Done::Refreshed(topic, refreshed) => first_error = self.on_metadata(&topic, refreshed),
-            Done::Renewed => {}
+            Completion::Refreshed(topic, refreshed) => {
+                first_error = self.on_metadata(&topic, refreshed)
+            }
+            Completion::LeadersRefreshed => {}
         }
         first_error
     }
@@ -594,31 +618,34 @@ impl Consumer {
         requested: FetchPosition,
     ) -> Option<&mut PartitionState> {
         let state = self.partitions.get_mut(key);
-        state.filter(|state| state.epoch == epoch && state.fetch_position == requested)
+        state.filter(|state| state.seek_epoch == epoch && state.fetch_position == requested)
     }
 
-    fn on_fetched(&mut self, Got { want, result }: Got) -> Result<(), ConsumeError> {
-        let Want {
+    fn on_fetched(
+        &mut self,
+        PartitionResult { requested, result }: PartitionResult,
+    ) -> Result<(), ConsumeError> {
+        let PartitionRequest {
             key,
             topic_id,
             offset,
             leader_epoch,
-            epoch,
-        } = want;
+            seek_epoch: epoch,
+        } = requested;
         let (reset, metadata_age) = (self.options.reset, self.cluster.metadata_age_max);
         let Some(state) = self.awaiting(&key, epoch, FetchPosition::At(offset)) else {
             return Ok(());
         };
         let (topic, partition) = key.clone();
         match result {
-            Ok(taken) => {
+            Ok(fetched) => {
                 state.topic_id = topic_id;
                 state.leader_epochs.validated_in = Some(leader_epoch);
-                if let Some(follower) = taken.preferred_replica {
+                if let Some(follower) = fetched.preferred_replica {
                     state.preferred_replica = Some((follower, Instant::now() + metadata_age));
                 }
                 let had_records = state.has_records();
-                state.on_fetched(offset, taken);
+                state.on_fetched(offset, fetched);
                 if state.has_records() && !had_records {
                     self.ready.push_back(key.clone());
                 }
@@ -626,13 +653,13 @@ impl Consumer {
                 Ok(())
             }
             // A follower may merely be behind.
-            Err(Trouble::Refused(ErrorCode::OffsetOutOfRange))
+            Err(PartitionFetchError::Refused(ErrorCode::OffsetOutOfRange))
                 if state.preferred_replica.is_some() =>
             {
                 self.avoid_follower(&key);
                 Ok(())
             }
-            Err(Trouble::Refused(ErrorCode::OffsetOutOfRange)) => match reset {
+            Err(PartitionFetchError::Refused(ErrorCode::OffsetOutOfRange)) => match reset {
                 Some(at) => {
                     tracing::warn!(target: LOG_TARGET, %topic, partition, offset, "offset out of range; position reset");
                     state.fetch_position = FetchPosition::Unresolved(at);
@@ -644,7 +671,7 @@ impl Consumer {
                     offset,
                 }),
             },
-            Err(Trouble::Refused(code)) => self.on_broker_error(
+            Err(PartitionFetchError::Refused(code)) => self.on_broker_error(
                 &key,
                 ConsumeError::Refused {
                     topic,
@@ -652,7 +679,7 @@ impl Consumer {
                     code,
                 },
             ),
-            Err(Trouble::Corrupt(source)) => {
+            Err(PartitionFetchError::Corrupt(source)) => {
                 let source = Arc::new(source);
                 self.back_off(
                     &key,
@@ -667,16 +694,21 @@ impl Consumer {
         }
     }
 
-    fn on_epoch_end(&mut self, (want, end): EpochEnd) -> Result<(), ConsumeError> {
+    fn on_epoch_end(&mut self, (requested, end): EpochEnd) -> Result<(), ConsumeError> {
         let may_reset = self.options.reset.is_some();
-        let Some(state) = self.awaiting(&want.key, want.epoch, FetchPosition::At(want.offset))
-        else {
+        let Some(state) = self.awaiting(
+            &requested.key,
+            requested.seek_epoch,
+            FetchPosition::At(requested.offset),
+        ) else {
             return Ok(());
         };
-        let ((topic, partition), offset) =
-            (want.key.clone(), state.position().unwrap_or(want.offset));
+        let ((topic, partition), offset) = (
+            requested.key.clone(),
+            state.position().unwrap_or(requested.offset),
+        );
         match end {
-            Err(error) => return self.on_broker_error(&want.key, error),
+            Err(error) => return self.on_broker_error(&requested.key, error),
             Ok(Some(truncated_to)) if truncated_to < offset && !may_reset => {
                 let error = ConsumeError::Truncated {
                     topic,
@@ -684,9 +716,9 @@ impl Consumer {
                     offset,
                     truncated_to,
                 };
-                return self.back_off(&want.key, error);
+                return self.back_off(&requested.key, error);
             }
-            Ok(Some(end)) if end < want.offset => {
+            Ok(Some(end)) if end < requested.offset => {
                 tracing::warn!(target: LOG_TARGET, %topic, partition, offset, end, "the log was truncated; reading the records written since");
                 state.truncate(end);
             }
@@ -697,18 +729,28 @@ impl Consumer {
                     partition,
                     offset,
                 };
-                return self.back_off(&want.key, error);
+                return self.back_off(&requested.key, error);
             }
             // The offset may have been copied from another cluster.
             Ok(None) => {
                 tracing::warn!(target: LOG_TARGET, %topic, partition, offset, "the leader does not know the position's epoch; truncation cannot be detected")
             }
         }
-        state.leader_epochs.validated_in = Some(want.leader_epoch);
+        state.leader_epochs.validated_in = Some(requested.leader_epoch);
         Ok(())
     }
 
-    fn on_offset(&mut self, (Sought { key, at, epoch }, found): Found) -> Result<(), ConsumeError> {
+    fn on_offset(
+        &mut self,
+        (
+            OffsetLookup {
+                key,
+                at,
+                seek_epoch: epoch,
+            },
+            found,
+        ): OffsetLookupResult,
+    ) -> Result<(), ConsumeError> {
         let Some(state) = self.awaiting(&key, epoch, FetchPosition::Unresolved(at)) else {
             return Ok(());
         };
@@ -729,16 +771,16 @@ impl Consumer {
         topic: &Arc<str>,
         refreshed: Result<Arc<TopicInfo>, MetadataError>,
     ) -> Result<(), ConsumeError> {
-        let of_topic = self
+        let topic_partitions = self
             .partitions
             .range((Arc::clone(topic), i32::MIN)..=(Arc::clone(topic), i32::MAX));
-        let of_topic: Vec<_> = of_topic
+        let topic_partitions: Vec<_> = topic_partitions
             .map(|(key, state)| (key.clone(), state.topic_id))
             .collect();
         let cached = self.cluster.cached_topic(topic);
         let current_id = cached.as_ref().and_then(|info| info.uuid());
         let mut first_error = Ok(());
-        for (key, topic_id) in of_topic {
+        for (key, topic_id) in topic_partitions {
             if topic_id
                 .zip(current_id)
                 .is_some_and(|(old, new)| old != new)
@@ -817,7 +859,7 @@ impl Consumer {
         if let Some(state) = self.partitions.get_mut(key) {
             state.backoff = None;
         }
-        self.trouble.take_if(|(failed, _)| failed == key);
+        self.retrying_error.take_if(|(failed, _)| failed == key);
     }
 
     /// Delays a partition's next request. Returns the error if it is permanent or the retry policy is exhausted.
@@ -835,12 +877,12 @@ impl Consumer {
             true => retry.give_up_after.min(self.cluster.unknown_topic_timeout),
             false => retry.give_up_after,
         };
-        let waited = self.waited.read();
-        let backoff = state.backoff.get_or_insert(Backoff::new(now, waited));
-        let retried_for = backoff.on_failure(retry, now, waited);
+        let wait_clock = self.wait_clock.read();
+        let backoff = state.backoff.get_or_insert(Backoff::new(now, wait_clock));
+        let retried_for = backoff.on_failure(retry, now, wait_clock);
         if error.is_retriable() && retried_for < timeout {
             tracing::debug!(target: LOG_TARGET, %error, "will try again");
-            self.trouble = Some((key.clone(), error));
+            self.retrying_error = Some((key.clone(), error));
             return Ok(());
         }
         // A later call gets the full retry time again.

@@ -55,7 +55,7 @@ pub(crate) struct FetchOptions {
     /// For polls that have no limit of their own.
     pub poll_records_max: usize,
     pub reset: Option<OffsetAt>,
-    pub committed_only: bool,
+    pub read_committed: bool,
     pub rack: Option<Arc<str>>,
     /// Partitions are assigned by topic id, so those of a recreated topic may belong to another member.
     pub assigns_by_id: bool,
@@ -71,7 +71,7 @@ impl Default for FetchOptions {
             buffered_bytes_max: 64 << 20,
             poll_records_max: usize::MAX,
             reset: None,
-            committed_only: false,
+            read_committed: false,
             rack: None,
             assigns_by_id: false,
         }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::backoff::Backoff;
 use super::epochs::LeaderEpochs;
-use super::fetch::Taken;
+use super::fetch::FetchedRecords;
 use super::memory::Reservation;
 use super::options::StartAt;
 use crate::offsets::OffsetAt;
@@ -39,7 +39,7 @@ struct BufferedFetch {
 #[derive(Debug)]
 pub(super) struct PartitionState {
     /// Changes with every seek, so that responses to earlier requests are ignored.
-    pub epoch: u64,
+    pub seek_epoch: u64,
     /// The topic that the offsets belong to, at the latest from the first successful fetch on.
     pub topic_id: Option<Uuid>,
     /// Runs ahead of the records that were returned.
@@ -61,7 +61,7 @@ pub(super) struct PartitionState {
 }
 
 impl PartitionState {
-    pub fn new(epoch: u64, start: StartAt, metrics: PartitionMetrics) -> PartitionState {
+    pub fn new(seek_epoch: u64, start: StartAt, metrics: PartitionMetrics) -> PartitionState {
         let (fetch_position, start) = match start {
             StartAt::Offset(offset) => (FetchPosition::At(offset), Some(offset)),
             StartAt::Start => (FetchPosition::Unresolved(OffsetAt::Start), None),
@@ -69,7 +69,7 @@ impl PartitionState {
             StartAt::Timestamp(at) => (FetchPosition::Unresolved(OffsetAt::Timestamp(at)), None),
         };
         PartitionState {
-            epoch,
+            seek_epoch,
             topic_id: None,
             fetch_position,
             start,
@@ -97,17 +97,17 @@ impl PartitionState {
         self.is_paused || self.buffered.len() >= BUFFERED_FETCHES_MAX
     }
 
-    pub fn on_fetched(&mut self, from: i64, taken: Taken) {
-        self.fetch_position = FetchPosition::At(taken.next_offset);
-        self.high_watermark = Some(taken.high_watermark);
-        for (offset, epoch) in taken.epochs {
+    pub fn on_fetched(&mut self, from: i64, fetched: FetchedRecords) {
+        self.fetch_position = FetchPosition::At(fetched.next_offset);
+        self.high_watermark = Some(fetched.high_watermark);
+        for (offset, epoch) in fetched.epochs {
             self.leader_epochs.push(offset, epoch);
         }
-        if taken.next_offset > from {
+        if fetched.next_offset > from {
             self.buffered.push_back(BufferedFetch {
-                records: taken.records.into(),
-                next_offset: taken.next_offset,
-                memory: taken.memory,
+                records: fetched.records.into(),
+                next_offset: fetched.next_offset,
+                memory: fetched.memory,
             });
         }
         self.report_lag();
@@ -139,13 +139,13 @@ impl PartitionState {
         let is_fetched = matches!(self.fetch_position, FetchPosition::At(end) if offset <= end);
         // Elsewhere, the leader's epoch could be above that of the next record.
         let is_at_end = self.high_watermark == Some(offset);
-        let of_leader = self
+        let leader_epoch = self
             .leader_epochs
             .validated_in
             .filter(|epoch| is_at_end && *epoch >= 0);
         self.leader_epochs
             .before(offset)
-            .or(of_leader)
+            .or(leader_epoch)
             .filter(|_| is_fetched)
     }
 
@@ -200,10 +200,10 @@ mod tests {
             .collect();
         state.on_fetched(
             offsets.start,
-            Taken {
+            FetchedRecords {
                 records,
                 next_offset,
-                ..Taken::default()
+                ..FetchedRecords::default()
             },
         );
         state

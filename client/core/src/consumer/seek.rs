@@ -9,36 +9,38 @@ use logd_proto::ErrorCode;
 use super::options::PartitionKey;
 use crate::cluster::Cluster;
 use crate::error::ConsumeError;
-use crate::offsets::{OffsetAt, ask_leader};
+use crate::offsets::{OffsetAt, list_offsets_on_leader};
 
 /// A start position to resolve.
 #[derive(Clone, Debug)]
-pub(super) struct Sought {
+pub(super) struct OffsetLookup {
     pub key: PartitionKey,
     pub at: OffsetAt,
     /// The partition's seek epoch, which identifies responses to requests from before a seek.
-    pub epoch: u64,
+    pub seek_epoch: u64,
 }
 
 /// A lookup and its offset, which is `None` if all records are older than the timestamp.
-pub(super) type Found = (Sought, Result<Option<i64>, ConsumeError>);
+pub(super) type OffsetLookupResult = (OffsetLookup, Result<Option<i64>, ConsumeError>);
 
-pub(super) async fn look_up(
+pub(super) async fn resolve_offsets(
     cluster: Arc<Cluster>,
     leader: i32,
-    sought: Vec<Sought>,
-    committed_only: bool,
-) -> Vec<Found> {
-    let wanted = sought.iter().map(|one| (&*one.key.0, one.key.1, one.at));
-    let answers = ask_leader(&cluster, leader, wanted, committed_only).await;
-    let found = sought.into_iter().map(|one| {
-        let offset = match &answers {
-            Ok(answers) => {
-                let (topic, partition) = one.key.clone();
-                let mut answers = answers.iter();
-                let answer = answers.find(|a| a.partition == partition && *a.topic == *topic);
+    lookups: Vec<OffsetLookup>,
+    read_committed: bool,
+) -> Vec<OffsetLookupResult> {
+    let queries = lookups
+        .iter()
+        .map(|lookup| (&*lookup.key.0, lookup.key.1, lookup.at));
+    let results = list_offsets_on_leader(&cluster, leader, queries, read_committed).await;
+    let found = lookups.into_iter().map(|lookup| {
+        let offset = match &results {
+            Ok(results) => {
+                let (topic, partition) = lookup.key.clone();
+                let mut results = results.iter();
+                let result = results.find(|a| a.partition == partition && *a.topic == *topic);
                 let missing = Err(ErrorCode::UnknownServerError);
-                let offset = answer.map_or(missing, |answer| answer.offset);
+                let offset = result.map_or(missing, |result| result.offset);
                 offset.map_err(|code| ConsumeError::Refused {
                     topic,
                     partition,
@@ -47,7 +49,7 @@ pub(super) async fn look_up(
             }
             Err(error) => Err(error.clone().into()),
         };
-        (one, offset)
+        (lookup, offset)
     });
     found.collect()
 }

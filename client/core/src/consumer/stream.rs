@@ -7,7 +7,7 @@ use crate::record::ConsumedRecord;
 
 /// `next` polls for exactly one record and gives the consumer back. The stream buffers nothing, so dropping it loses
 /// nothing.
-pub(super) fn one_by_one<C: Send, F>(
+pub(super) fn record_stream<C: Send, F>(
     consumer: C,
     next: impl Fn(C) -> F + Send,
 ) -> impl Stream<Item = Result<ConsumedRecord, ConsumeError>> + Send + Unpin

@@ -9,18 +9,18 @@ use logd_proto::messages::offset_for_leader_epoch_request::{
 use logd_proto::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use logd_proto::{ErrorCode, message};
 
-use super::fetch::Want;
-use crate::cluster::{Cluster, Purpose, cap};
+use super::fetch::PartitionRequest;
+use crate::cluster::{Cluster, Purpose, max_version};
 use crate::error::{ConsumeError, RequestError};
 
 /// A fetch position, and the end of its epoch unless the leader does not know that epoch.
-pub(super) type EpochEnd = (Want, Result<Option<i64>, ConsumeError>);
+pub(super) type EpochEnd = (PartitionRequest, Result<Option<i64>, ConsumeError>);
 
 /// Takes positions with their epochs, ordered by topic, and returns a result for each.
 pub(super) async fn epoch_ends(
     cluster: Arc<Cluster>,
     leader: i32,
-    positions: Vec<(Want, i32)>,
+    positions: Vec<(PartitionRequest, i32)>,
 ) -> Vec<EpochEnd> {
     let response = request(&cluster, leader, &positions).await;
     let mut ends = HashMap::new();
@@ -33,14 +33,14 @@ pub(super) async fn epoch_ends(
             );
         }
     }
-    let results = positions.into_iter().map(|(want, _)| {
-        let (topic, partition) = want.key.clone();
+    let results = positions.into_iter().map(|(requested, _)| {
+        let (topic, partition) = requested.key.clone();
         let end = ends.get(&(&*topic, partition)).copied();
         let result = match (
             &response,
             end.unwrap_or((ErrorCode::UnknownServerError, -1)),
         ) {
-            (Err(RequestError::Unsupported { .. }), _) => Ok(Some(want.offset)),
+            (Err(RequestError::Unsupported { .. }), _) => Ok(Some(requested.offset)),
             (Err(error), _) => Err(error.clone().into()),
             (Ok(_), (ErrorCode::None, end)) => Ok((end >= 0).then_some(end)),
             (Ok(_), (code, _)) => Err(ConsumeError::Refused {
@@ -49,7 +49,7 @@ pub(super) async fn epoch_ends(
                 code,
             }),
         };
-        (want, result)
+        (requested, result)
     });
     results.collect()
 }
@@ -57,19 +57,22 @@ pub(super) async fn epoch_ends(
 async fn request(
     cluster: &Cluster,
     leader: i32,
-    positions: &[(Want, i32)],
+    positions: &[(PartitionRequest, i32)],
 ) -> Result<OffsetForLeaderEpochResponse, RequestError> {
     let mut topics: Vec<OffsetForLeaderTopic> = Vec::new();
-    for (want, epoch) in positions {
+    for (requested, epoch) in positions {
         let partition = message!(OffsetForLeaderPartition {
-            partition: want.key.1,
-            current_leader_epoch: want.leader_epoch,
+            partition: requested.key.1,
+            current_leader_epoch: requested.leader_epoch,
             leader_epoch: *epoch,
         });
-        match topics.last_mut().filter(|last| *last.topic == *want.key.0) {
+        match topics
+            .last_mut()
+            .filter(|last| *last.topic == *requested.key.0)
+        {
             Some(last) => last.partitions.push(partition),
             None => topics.push(message!(OffsetForLeaderTopic {
-                topic: (&*want.key.0).into(),
+                topic: (&*requested.key.0).into(),
                 partitions: vec![partition],
             })),
         }
@@ -80,6 +83,10 @@ async fn request(
     });
     let connection = cluster.connection(leader, Purpose::General).await?;
     connection
-        .call(&request, cap::NEWEST, cluster.settings.request_timeout)
+        .call(
+            &request,
+            max_version::NEWEST,
+            cluster.settings.request_timeout,
+        )
         .await
 }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::error::{Error, ErrorKind};
 use super::handshake::{Connection, HandshakeError, Servers};
 use super::lease::{self, Lease};
-use super::watch::{Registry, Sink, WatchKind};
+use super::watch::{EventSink, WatchKind, WatchRegistry};
 use crate::RetryPolicy;
 
 const LOG_TARGET: &str = "logd_client::coordination::driver";
@@ -57,13 +57,13 @@ pub(super) struct Call {
     /// Set by the driver before it sends the request, or by the caller when it gives up. Whichever
     /// sets it first decides whether the request is sent.
     pub claimed: Arc<AtomicBool>,
-    pub watch: Option<(String, WatchKind, Sink)>,
+    pub watch: Option<(String, WatchKind, EventSink)>,
     pub response: oneshot::Sender<(ErrorCode, Bytes)>,
 }
 
 /// What a session's handles share with its driver.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct SessionState {
     pub id: i64,
     /// Why the session is over. It is set once. Setting it makes the driver close the session.
     pub end: watch::Sender<Option<Error>>,
@@ -77,7 +77,7 @@ pub(super) struct Status {
     pub outage: Option<String>,
 }
 
-impl Shared {
+impl SessionState {
     pub fn status(&self) -> MutexGuard<'_, Status> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,8 +91,8 @@ impl Shared {
 
 /// The sending side of a driver. The driver closes the session when all handles are dropped.
 #[derive(Debug)]
-pub(super) struct Handle {
-    pub shared: Arc<Shared>,
+pub(super) struct DriverHandle {
+    pub shared: Arc<SessionState>,
     pub calls: mpsc::Sender<Call>,
     pub dropped_watches: mpsc::UnboundedSender<String>,
 }
@@ -180,10 +180,10 @@ struct Driver {
     next_server: usize,
     /// Resumes the session.
     resume: ConnectRequest,
-    shared: Arc<Shared>,
+    shared: Arc<SessionState>,
     calls: mpsc::Receiver<Call>,
     dropped_watches: mpsc::UnboundedReceiver<String>,
-    watches: Registry,
+    watches: WatchRegistry,
 }
 
 /// Starts a session on the first server that grants one.
@@ -191,7 +191,7 @@ pub(super) async fn start(
     servers: Servers,
     session_timeout: Duration,
     deadline: Instant,
-) -> Result<Handle, Error> {
+) -> Result<DriverHandle, Error> {
     let request = ConnectRequest {
         timeout_ms: i32::try_from(session_timeout.as_millis())
             .unwrap_or(i32::MAX)
@@ -247,12 +247,12 @@ fn spawn(
     connection: Connection,
     response: ConnectResponse,
     sent: Duration,
-) -> Handle {
+) -> DriverHandle {
     let lease = Lease {
         renewed: sent,
         timeout: granted_timeout(&response),
     };
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(SessionState {
         id: response.session_id,
         end: watch::Sender::new(None),
         status: Mutex::new(Status {
@@ -275,10 +275,10 @@ fn spawn(
         shared: Arc::clone(&shared),
         calls,
         dropped_watches,
-        watches: Registry::default(),
+        watches: WatchRegistry::default(),
     };
     tokio::spawn(driver.run(connection));
-    Handle {
+    DriverHandle {
         shared,
         calls: call_sender,
         dropped_watches: watch_sender,
@@ -496,7 +496,7 @@ impl Driver {
                 xid::PING => self.renew(pipeline.ping_sent.take(), header.error),
                 xid::SET_WATCHES if header.error == ErrorCode::OK => {}
                 // Fails the watches, which would otherwise never fire.
-                xid::SET_WATCHES => self.watches = Registry::default(),
+                xid::SET_WATCHES => self.watches = WatchRegistry::default(),
                 _ => self.complete(header, fields, pipeline)?,
             }
         }

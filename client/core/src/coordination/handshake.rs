@@ -180,7 +180,7 @@ impl Connection {
 
     /// With TLS 1.3, the rejection of a client certificate arrives after the TLS handshake.
     fn io_failed(&self, error: &io::Error) -> HandshakeError {
-        match tls::why(error) {
+        match tls::tls_error(error) {
             Some(source) => self.tls_failed(source),
             None if error.kind() == io::ErrorKind::UnexpectedEof => {
                 self.not_serving("the server closed the connection")

@@ -197,7 +197,7 @@ impl Session {
         validate_path(path)?;
         let (report, acquired) = oneshot::channel();
         let (loss_sender, loss) = watch::channel(None);
-        let attempt = Attempt {
+        let attempt = LockAttempt {
             session: self.clone(),
             directory: path.to_owned(),
             prefix: unique_prefix(self.id()),
@@ -247,7 +247,7 @@ pub(super) fn queue(mut children: Vec<String>) -> Vec<String> {
 }
 
 /// One contender's state, owned by its task.
-struct Attempt {
+struct LockAttempt {
     session: Session,
     directory: String,
     prefix: String,
@@ -257,7 +257,7 @@ struct Attempt {
     unanswered_creates: usize,
 }
 
-impl Attempt {
+impl LockAttempt {
     async fn run(
         mut self,
         wait: bool,

@@ -9,11 +9,11 @@ use logd_proto::zookeeper::{ErrorCode, Id, REQUEST_BYTES_MAX, Reply, Request};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::driver::{self, Call, Handle};
+use super::driver::{self, Call, DriverHandle};
 use super::error::{Error, ErrorKind};
 use super::handshake::{Credentials, Servers};
 use super::lease::Lease;
-use super::watch::{Guard, Sink, WatchKind};
+use super::watch::{EventSink, WatchGuard, WatchKind};
 use crate::retry::bounded;
 use crate::{Dialer, Login, Tls};
 
@@ -121,7 +121,7 @@ impl SessionBuilder {
 /// A session that has expired stays so. Dropping the last clone, lock and cache closes the session in the background.
 #[derive(Clone, Debug)]
 pub struct Session {
-    handle: Arc<Handle>,
+    handle: Arc<DriverHandle>,
     request_timeout: Duration,
     max_request_bytes: usize,
 }
@@ -239,7 +239,7 @@ impl Session {
         &self,
         path: &str,
         request: &Request,
-        new_watch: impl Fn() -> (W, Option<(WatchKind, Sink)>),
+        new_watch: impl Fn() -> (W, Option<(WatchKind, EventSink)>),
     ) -> Result<(Result<Reply, Error>, W), Error> {
         super::node::validate_path(path)?;
         let frame = encode(path, request, self.max_request_bytes)?;
@@ -260,8 +260,8 @@ impl Session {
         }
     }
 
-    pub(super) fn watch_guard(&self, path: &str) -> Guard {
-        Guard {
+    pub(super) fn watch_guard(&self, path: &str) -> WatchGuard {
+        WatchGuard {
             path: path.to_owned(),
             dropped: self.handle.dropped_watches.clone(),
             session_end: self.handle.shared.end.subscribe(),
@@ -272,7 +272,7 @@ impl Session {
         &self,
         frame: &Bytes,
         request: &Request,
-        watch: Option<(String, WatchKind, Sink)>,
+        watch: Option<(String, WatchKind, EventSink)>,
         deadline: Instant,
     ) -> Result<(ErrorCode, Bytes), Unanswered> {
         let (response, receiver) = oneshot::channel();

@@ -46,13 +46,13 @@ pub enum EventKind {
 #[must_use]
 pub struct Watch {
     event: oneshot::Receiver<Event>,
-    guard: Guard,
+    guard: WatchGuard,
 }
 
 impl Watch {
-    pub(super) fn new(guard: Guard) -> (Watch, Sink) {
+    pub(super) fn new(guard: WatchGuard) -> (Watch, EventSink) {
         let (sender, event) = oneshot::channel();
-        (Watch { event, guard }, Sink::Once(sender))
+        (Watch { event, guard }, EventSink::Once(sender))
     }
 
     /// Returns the change. To wait in a loop with `select!`, pin the returned future outside the loop.
@@ -69,13 +69,13 @@ impl Watch {
 #[must_use]
 pub struct TreeWatch {
     events: mpsc::Receiver<Event>,
-    guard: Guard,
+    guard: WatchGuard,
 }
 
 impl TreeWatch {
-    pub(super) fn new(guard: Guard) -> (TreeWatch, Sink) {
+    pub(super) fn new(guard: WatchGuard) -> (TreeWatch, EventSink) {
         let (sender, events) = mpsc::channel(QUEUED_EVENTS);
-        (TreeWatch { events, guard }, Sink::Stream(sender))
+        (TreeWatch { events, guard }, EventSink::Stream(sender))
     }
 
     /// Returns the next change. Cancel safe.
@@ -101,14 +101,14 @@ impl TreeWatch {
 /// Reports a watch's path to the driver when the watch is dropped. It must be declared after the receiver, so that
 /// the driver finds the sink closed.
 #[derive(Debug)]
-pub(super) struct Guard {
+pub(super) struct WatchGuard {
     pub path: String,
     /// Holds at most one message per watch.
     pub dropped: mpsc::UnboundedSender<String>,
     pub session_end: watch::Receiver<Option<Error>>,
 }
 
-impl Guard {
+impl WatchGuard {
     fn failure(&self) -> Error {
         let refused = || {
             Error::new(
@@ -120,29 +120,29 @@ impl Guard {
     }
 }
 
-impl Drop for Guard {
+impl Drop for WatchGuard {
     fn drop(&mut self) {
         self.dropped.send(std::mem::take(&mut self.path)).ok();
     }
 }
 
 #[derive(Debug)]
-pub(super) enum Sink {
+pub(super) enum EventSink {
     Once(oneshot::Sender<Event>),
     Stream(mpsc::Sender<Event>),
 }
 
-impl Sink {
+impl EventSink {
     pub fn is_closed(&self) -> bool {
         match self {
-            Sink::Once(sender) => sender.is_closed(),
-            Sink::Stream(sender) => sender.is_closed(),
+            EventSink::Once(sender) => sender.is_closed(),
+            EventSink::Stream(sender) => sender.is_closed(),
         }
     }
 
     /// The last free slot gets `Missed`, which then also stands for the events that find no slot.
     fn stream(&self, root: &str, kind: EventKind, path: &str) {
-        if let Sink::Stream(sender) = self {
+        if let EventSink::Stream(sender) = self {
             let (kind, path) = match sender.capacity() {
                 0 | 1 => (EventKind::Missed, root.to_owned()),
                 _ => (kind, path.to_owned()),
@@ -181,10 +181,10 @@ impl WatchKind {
 
 /// The watches that the server has confirmed, by path.
 #[derive(Debug, Default)]
-pub(super) struct Registry(HashMap<String, Vec<(WatchKind, Sink)>>);
+pub(super) struct WatchRegistry(HashMap<String, Vec<(WatchKind, EventSink)>>);
 
-impl Registry {
-    pub fn add(&mut self, path: String, kind: WatchKind, sink: Sink) {
+impl WatchRegistry {
+    pub fn add(&mut self, path: String, kind: WatchKind, sink: EventSink) {
         self.0.entry(path).or_default().push((kind, sink));
     }
 
@@ -218,7 +218,7 @@ impl Registry {
         };
         if let Some(watches) = self.0.get_mut(&path) {
             for (_, sink) in watches.extract_if(.., |(watch, _)| watch.is_consumed_by(kind)) {
-                if let Sink::Once(sender) = sink {
+                if let EventSink::Once(sender) = sink {
                     let path = path.clone();
                     sender.send(Event { kind, path }).ok();
                 }
@@ -285,8 +285,12 @@ mod tests {
     #[test]
     fn a_full_queue_ends_with_missed_and_then_continues() {
         let (sender, mut events) = mpsc::channel(3);
-        let mut registry = Registry::default();
-        registry.add("/a".to_owned(), WatchKind::Recursive, Sink::Stream(sender));
+        let mut registry = WatchRegistry::default();
+        registry.add(
+            "/a".to_owned(),
+            WatchKind::Recursive,
+            EventSink::Stream(sender),
+        );
         let mut received = || {
             let events = std::iter::from_fn(|| events.try_recv().ok());
             events
@@ -303,10 +307,10 @@ mod tests {
 
     #[test]
     fn the_server_keeps_a_watch_until_its_last_user_is_dropped() {
-        let mut registry = Registry::default();
+        let mut registry = WatchRegistry::default();
         let [first, second] = [(); 2].map(|()| {
             let (sender, receiver) = oneshot::channel();
-            registry.add("/a".to_owned(), WatchKind::Data, Sink::Once(sender));
+            registry.add("/a".to_owned(), WatchKind::Data, EventSink::Once(sender));
             receiver
         });
         drop(first);
@@ -318,12 +322,12 @@ mod tests {
 
     #[test]
     fn many_watches_are_restored_in_several_requests() {
-        let mut registry = Registry::default();
+        let mut registry = WatchRegistry::default();
         for n in 0..3000 {
             registry.add(
                 format!("/{n:0100}"),
                 WatchKind::Exists,
-                Sink::Once(oneshot::channel().0),
+                EventSink::Once(oneshot::channel().0),
             );
         }
         let batches = registry.restore(7);

@@ -12,10 +12,10 @@ use logd_proto::record_batch::{
 use logd_proto::{ErrorCode, message};
 use regex::bytes::Regex;
 
-use super::survey::limited;
+use super::survey::with_timeout;
 use crate::admin::Admin;
-use crate::cluster::{DedicatedConnections, cap};
-use crate::consumer::fetch::Aborted;
+use crate::cluster::{DedicatedConnections, max_version};
+use crate::consumer::fetch::AbortedTransactionFilter;
 use crate::error::{AdminError, RequestError};
 
 /// A response is larger only if its first batch is.
@@ -28,21 +28,21 @@ const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// Fetches from one topic. Dropping it closes its connections and frees their buffers.
 #[derive(Debug)]
-pub struct Reader {
+pub struct TopicReader {
     connections: DedicatedConnections,
     topic: String,
-    committed_only: bool,
+    read_committed: bool,
 }
 
 /// The batches that a fetch returned for one partition.
 #[derive(Debug)]
-pub struct Batches {
+pub struct FetchedBatches {
     from: i64,
     bytes: Bytes,
-    aborted: Aborted,
+    aborted: AbortedTransactionFilter,
 }
 
-/// The result of [`Batches::visit`].
+/// The result of [`FetchedBatches::visit`].
 #[derive(Debug, Default)]
 pub struct ScanProgress {
     /// All records before this offset were visited.
@@ -53,12 +53,12 @@ pub struct ScanProgress {
     pub skipped: Vec<(Range<i64>, RecordsError)>,
 }
 
-impl Reader {
-    pub fn new(admin: &Admin, topic: &str, committed_only: bool) -> Reader {
-        Reader {
+impl TopicReader {
+    pub fn new(admin: &Admin, topic: &str, read_committed: bool) -> TopicReader {
+        TopicReader {
             connections: DedicatedConnections::new(&admin.cluster),
             topic: topic.to_owned(),
-            committed_only,
+            read_committed,
         }
     }
 
@@ -70,19 +70,21 @@ impl Reader {
         leader: i32,
         positions: &[(i32, i64)],
         timeout: Duration,
-    ) -> Vec<Result<Batches, AdminError>> {
+    ) -> Vec<Result<FetchedBatches, AdminError>> {
         let request = self.request(positions);
         let call = async {
             let cluster = &self.connections.cluster;
             let connection = cluster.connection(leader, self.connections.purpose).await?;
-            let response = connection.call(&request, cap::FETCH, timeout).await?;
+            let response = connection
+                .call(&request, max_version::FETCH, timeout)
+                .await?;
             match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => Ok::<_, RequestError>(response.responses),
-                code => Err(connection.refused("Fetch", code)),
+                code => Err(connection.broker_error("Fetch", code)),
             }
         };
         let mut fetched = Vec::new();
-        match limited(leader, "Fetch", timeout, call).await {
+        match with_timeout(leader, "Fetch", timeout, call).await {
             Ok(topics) => topics
                 .into_iter()
                 .for_each(|t| fetched.extend(t.partitions)),
@@ -100,10 +102,10 @@ impl Reader {
             let data = data.unwrap_or_default();
             let subject = format!("{}/{partition}", self.topic);
             AdminError::check(&subject, data.error_code, None)?;
-            Ok(Batches {
+            Ok(FetchedBatches {
                 from,
                 bytes: data.records.unwrap_or_default(),
-                aborted: Aborted::new(data.aborted_transactions),
+                aborted: AbortedTransactionFilter::new(data.aborted_transactions),
             })
         });
         results.collect()
@@ -129,14 +131,14 @@ impl Reader {
         message!(FetchRequest {
             replica_id: -1,
             max_bytes: RESPONSE_BYTES_MAX,
-            isolation_level: i8::from(self.committed_only),
+            isolation_level: i8::from(self.read_committed),
             session_epoch: -1,
             topics: vec![topic],
         })
     }
 }
 
-impl Batches {
+impl FetchedBatches {
     /// Visits the records from the fetch offset up to `end`, without transaction markers and aborted records. Stops
     /// after a record for which `visitor` breaks, or after the batch during which the deadline passes.
     ///
@@ -154,7 +156,7 @@ impl Batches {
         for (header, bytes) in batches(self.bytes).map_while(Result::ok) {
             let offsets =
                 visited.next_offset.max(header.base_offset)..header.next_offset().min(end);
-            if self.aborted.shows(&header) && !offsets.is_empty() {
+            if self.aborted.is_visible(&header) && !offsets.is_empty() {
                 match visit_batch(&header, &bytes, &offsets, &mut visited.bytes, visitor) {
                     Ok(None) => {}
                     Ok(Some(last)) => {
@@ -180,7 +182,7 @@ impl Batches {
         for (header, bytes) in batches(self.bytes).map_while(Result::ok) {
             let mut offsets = next.max(header.base_offset)..header.next_offset().min(end);
             next = next.max(offsets.end);
-            if self.aborted.shows(&header) && !offsets.is_empty() {
+            if self.aborted.is_visible(&header) && !offsets.is_empty() {
                 let is_full = i64::from(header.record_count) > i64::from(header.last_offset_delta);
                 let is_visited = !is_full
                     && visit_batch(&header, &bytes, &offsets.clone(), &mut 0, &mut |record| {

@@ -16,16 +16,16 @@ use crate::admin::group_descriptions::{
 use crate::admin::share_groups::SHARE;
 use crate::admin::transactions::TransactionListing;
 use crate::admin::{Admin, CommittedOffset};
-use crate::cluster::{BrokerInfo, Purpose, TopicInfo, cap};
+use crate::cluster::{BrokerInfo, Purpose, TopicInfo, max_version};
 use crate::error::{AdminError, MetadataError, RequestError};
-use crate::offsets::{OffsetAt, ask_leader};
+use crate::offsets::{OffsetAt, list_offsets_on_leader};
 
 /// The last version of OffsetFetch that names topics. It takes many groups.
 const OFFSET_FETCH_MANY: i16 = 9;
 
 /// The results from the brokers that responded.
 #[derive(Debug)]
-pub struct Survey<T> {
+pub struct PartialResults<T> {
     pub items: Vec<T>,
     /// The errors of the other brokers, by broker ID.
     pub failures: Vec<(i32, AdminError)>,
@@ -33,7 +33,7 @@ pub struct Survey<T> {
 
 /// A group with its offsets and members.
 #[derive(Debug)]
-pub struct GroupSurvey {
+pub struct GroupOverview {
     pub listing: GroupListing,
     pub coordinator: i32,
     pub offsets: Result<Vec<CommittedOffset>, ErrorCode>,
@@ -44,7 +44,7 @@ pub struct GroupSurvey {
 pub type Offsets = HashMap<(String, i32), Result<Option<i64>, AdminError>>;
 
 /// Applies a timeout to a request to one broker.
-pub(super) async fn limited<T, E: From<RequestError>>(
+pub(super) async fn with_timeout<T, E: From<RequestError>>(
     broker: i32,
     api: &'static str,
     after: Duration,
@@ -57,16 +57,16 @@ pub(super) async fn limited<T, E: From<RequestError>>(
     })
 }
 
-async fn survey<T, F: Future<Output = Result<Vec<T>, AdminError>>>(
+async fn query_all_brokers<T, F: Future<Output = Result<Vec<T>, AdminError>>>(
     admin: &Admin,
     api: &'static str,
     timeout: Duration,
-    ask: impl Fn(BrokerInfo) -> F,
-) -> Survey<T> {
+    query: impl Fn(BrokerInfo) -> F,
+) -> PartialResults<T> {
     let brokers = admin.cluster.brokers();
     let mut requests = Vec::new();
     for broker in &brokers {
-        requests.push(limited(broker.id, api, timeout, ask(broker.clone())));
+        requests.push(with_timeout(broker.id, api, timeout, query(broker.clone())));
     }
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     for (result, broker) in join_all(requests).await.into_iter().zip(brokers) {
@@ -75,25 +75,28 @@ async fn survey<T, F: Future<Output = Result<Vec<T>, AdminError>>>(
             Err(error) => failures.push((broker.id, error)),
         }
     }
-    Survey { items, failures }
+    PartialResults { items, failures }
 }
 
 /// Lists the transactional ids on the brokers of the last metadata response.
-pub async fn transactions(admin: &Admin, timeout: Duration) -> Survey<TransactionListing> {
-    let ask = |broker| async move { admin.list_transactions_of(&broker).await };
-    survey(admin, "ListTransactions", timeout, ask).await
+pub async fn transactions(admin: &Admin, timeout: Duration) -> PartialResults<TransactionListing> {
+    let query = |broker| async move { admin.list_transactions_on_broker(&broker).await };
+    query_all_brokers(admin, "ListTransactions", timeout, query).await
 }
 
 /// Lists the groups on the brokers of the last metadata response.
-pub async fn groups(admin: &Admin, timeout: Duration) -> Survey<GroupSurvey> {
-    survey(admin, "ListGroups", timeout, |broker| {
-        groups_of(admin, broker)
+pub async fn groups(admin: &Admin, timeout: Duration) -> PartialResults<GroupOverview> {
+    query_all_brokers(admin, "ListGroups", timeout, |broker| {
+        groups_on_broker(admin, broker)
     })
     .await
 }
 
-async fn groups_of(admin: &Admin, broker: BrokerInfo) -> Result<Vec<GroupSurvey>, AdminError> {
-    let listed = admin.list_groups_of(&broker).await?;
+async fn groups_on_broker(
+    admin: &Admin,
+    broker: BrokerInfo,
+) -> Result<Vec<GroupOverview>, AdminError> {
+    let listed = admin.list_groups_on_broker(&broker).await?;
     if listed.is_empty() {
         return Ok(Vec::new());
     }
@@ -116,7 +119,7 @@ async fn groups_of(admin: &Admin, broker: BrokerInfo) -> Result<Vec<GroupSurvey>
             described.map(Option::unwrap_or_default).map_err(code),
         );
     }
-    let groups = listed.into_iter().map(|listing| GroupSurvey {
+    let groups = listed.into_iter().map(|listing| GroupOverview {
         coordinator: broker.id,
         offsets: (offsets.remove(&listing.id)).unwrap_or(Ok(Vec::new())),
         details: (details.remove(&listing.id)).unwrap_or(Ok(GroupDescription::default())),
@@ -190,7 +193,9 @@ async fn members(
     let mut found = HashMap::new();
     if !classic.is_empty() {
         let request = message!(DescribeGroupsRequest { groups: classic });
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         for group in response.groups {
             let id = group.group_id.to_string();
             found.insert(id, check(group.error_code).map(|()| classic_details(group)));
@@ -200,7 +205,9 @@ async fn members(
         let request = message!(ConsumerGroupDescribeRequest {
             group_ids: consumer
         });
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         for group in response.groups {
             let id = group.group_id.to_string();
             found.insert(
@@ -218,7 +225,7 @@ pub async fn offsets(
     topics: &[TopicInfo],
     partitions: &[(String, i32)],
     at: OffsetAt,
-    committed_only: bool,
+    read_committed: bool,
     timeout: Duration,
 ) -> Offsets {
     let topics: HashMap<&str, &TopicInfo> = topics.iter().map(|t| (t.name.as_str(), t)).collect();
@@ -228,8 +235,8 @@ pub async fn offsets(
         match topics.get(&**topic).map(|info| info.leader_of(*partition)) {
             None | Some(Err(MetadataError::UnknownPartition { .. })) => {}
             Some(Ok(leader)) => {
-                let wanted = by_leader.entry(leader).or_default();
-                wanted.push((topic, *partition, at));
+                let queries = by_leader.entry(leader).or_default();
+                queries.push((topic, *partition, at));
             }
             Some(Err(error)) => {
                 found.insert((topic.clone(), *partition), Err(error.into()));
@@ -237,22 +244,22 @@ pub async fn offsets(
         }
     }
     let mut requests = Vec::new();
-    for (leader, wanted) in &by_leader {
-        let wanted = wanted.clone().into_iter();
-        let request = ask_leader(&admin.cluster, *leader, wanted, committed_only);
-        requests.push(limited(*leader, "ListOffsets", timeout, request));
+    for (leader, queries) in &by_leader {
+        let queries = queries.clone().into_iter();
+        let request = list_offsets_on_leader(&admin.cluster, *leader, queries, read_committed);
+        requests.push(with_timeout(*leader, "ListOffsets", timeout, request));
     }
-    for (result, wanted) in join_all(requests).await.into_iter().zip(by_leader.values()) {
+    for (result, queries) in join_all(requests).await.into_iter().zip(by_leader.values()) {
         match result {
-            Ok(answers) => found.extend(answers.into_iter().map(|answer| {
-                let offset = answer.offset.map_err(|code| AdminError::Refused {
-                    subject: format!("{}/{}", answer.topic, answer.partition),
+            Ok(results) => found.extend(results.into_iter().map(|listed| {
+                let offset = listed.offset.map_err(|code| AdminError::Refused {
+                    subject: format!("{}/{}", listed.topic, listed.partition),
                     code,
                     message: None,
                 });
-                ((answer.topic, answer.partition), offset)
+                ((listed.topic, listed.partition), offset)
             })),
-            Err(error) => found.extend(wanted.iter().map(|(topic, partition, _)| {
+            Err(error) => found.extend(queries.iter().map(|(topic, partition, _)| {
                 (((*topic).to_owned(), *partition), Err(error.clone().into()))
             })),
         }

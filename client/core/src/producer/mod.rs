@@ -5,15 +5,15 @@
 //! order in which they were sent. With idempotence, the default, a retried batch is stored once.
 //! There is no `acks=0`, so every record gets a result.
 
+mod accumulator;
 mod delivery;
-mod lane;
+mod in_flight;
 mod partitioner;
-mod parts;
-mod queues;
-mod scope;
+mod request;
 mod sender;
+mod split;
 mod transaction;
-mod wire;
+mod transaction_state;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,13 +29,13 @@ use crate::cluster::{Cluster, TopicInfo};
 use crate::error::{DeliveryError, MetadataError, SendError};
 use crate::record::Record;
 use crate::retry::{RetryPolicy, bounded};
+use accumulator::{BatchLimits, RecordAccumulator};
 pub use delivery::{Delivery, RecordMetadata};
 pub use partitioner::KeyHash;
-use partitioner::{Custom, Sticky};
-use queues::{Limits, Queues};
-use scope::Scope;
+use partitioner::{CustomPartitioner, StickyPartitioner};
 use sender::{Command, Sender};
 pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
+use transaction_state::TransactionState;
 
 pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -71,12 +71,12 @@ impl Acks {
 #[must_use]
 pub struct ProducerBuilder {
     cluster: Arc<Cluster>,
-    partitioner: Option<Custom>,
-    options: Options,
+    partitioner: Option<CustomPartitioner>,
+    options: ProducerOptions,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Options {
+pub(crate) struct ProducerOptions {
     linger: Duration,
     batch_bytes: usize,
     record_bytes_max: usize,
@@ -90,7 +90,7 @@ pub(crate) struct Options {
 
 impl ProducerBuilder {
     pub(crate) fn new(cluster: Arc<Cluster>) -> ProducerBuilder {
-        let options = Options {
+        let options = ProducerOptions {
             linger: Duration::from_millis(5),
             batch_bytes: 128 << 10,
             // A topic's default `max.message.bytes`, less the batch header.
@@ -175,7 +175,7 @@ impl ProducerBuilder {
         mut self,
         choose: impl Fn(&Record, &TopicInfo) -> Option<i32> + Send + Sync + 'static,
     ) -> Self {
-        self.partitioner = Some(Custom(Arc::new(choose)));
+        self.partitioner = Some(CustomPartitioner(Arc::new(choose)));
         self
     }
 
@@ -184,8 +184,8 @@ impl ProducerBuilder {
         self.start(None)
     }
 
-    fn start(self, scope: Option<Arc<Scope>>) -> Producer {
-        let options = Options {
+    fn start(self, transaction_state: Option<Arc<TransactionState>>) -> Producer {
+        let options = ProducerOptions {
             // A record must fit into the buffer, or its send would wait for ever.
             buffered_bytes_max: self
                 .options
@@ -197,23 +197,23 @@ impl ProducerBuilder {
             retry: self.options.retry.bounded(),
             ..self.options
         };
-        let limits = Limits {
+        let limits = BatchLimits {
             batch_bytes: options.batch_bytes,
             linger: options.linger - TIMER_DELAY.min(options.linger / 2),
         };
         let buffers = BufferPool::new(options.buffered_bytes_max);
-        let shared = Arc::new(Shared {
-            queues: Mutex::new(Queues::new(limits, buffers)),
+        let shared = Arc::new(SharedState {
+            accumulator: Mutex::new(RecordAccumulator::new(limits, buffers)),
             wake: Notify::new(),
             buffer: Semaphore::new(options.buffered_bytes_max),
             undelivered: AtomicU64::new(0),
             last_retry: Mutex::default(),
-            scope,
+            transaction_state,
         });
         let (commands, queue) = mpsc::unbounded_channel();
         let cluster = Arc::clone(&self.cluster);
         tokio::spawn(Sender::new(cluster, Arc::clone(&shared), options, queue).run());
-        let inner = Inner {
+        let inner = ProducerInner {
             cluster: self.cluster,
             partitioner: self.partitioner,
             shared,
@@ -229,21 +229,21 @@ impl ProducerBuilder {
 
 /// The state that callers share with the sender task.
 #[derive(Debug)]
-pub(crate) struct Shared {
-    queues: Mutex<Queues>,
+pub(crate) struct SharedState {
+    accumulator: Mutex<RecordAccumulator>,
     wake: Notify,
     /// One permit per byte that may still be buffered.
     buffer: Semaphore,
     undelivered: AtomicU64,
     last_retry: Mutex<Option<String>>,
     /// Present if the producer is transactional.
-    scope: Option<Arc<Scope>>,
+    transaction_state: Option<Arc<TransactionState>>,
 }
 
-impl Shared {
+impl SharedState {
     /// The error that has failed the current transaction, after which nothing more is sent.
-    fn doom(&self) -> Option<DeliveryError> {
-        self.scope.as_ref()?.failed()
+    fn transaction_error(&self) -> Option<DeliveryError> {
+        self.transaction_state.as_ref()?.error()
     }
 
     fn last_retry(&self) -> std::sync::MutexGuard<'_, Option<String>> {
@@ -252,15 +252,17 @@ impl Shared {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn queues(&self) -> std::sync::MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    fn accumulator(&self) -> std::sync::MutexGuard<'_, RecordAccumulator> {
+        self.accumulator
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The result of [`Producer::close`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct Closed {
+pub struct CloseSummary {
     /// The number of records accepted during the producer's lifetime that were never acknowledged.
     pub undelivered: u64,
 }
@@ -271,19 +273,19 @@ pub struct Closed {
 /// background. The producer closes when the runtime that it was built in shuts down.
 #[derive(Clone, Debug)]
 pub struct Producer {
-    inner: Arc<Inner>,
+    inner: Arc<ProducerInner>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct ProducerInner {
     cluster: Arc<Cluster>,
-    partitioner: Option<Custom>,
-    shared: Arc<Shared>,
+    partitioner: Option<CustomPartitioner>,
+    shared: Arc<SharedState>,
     /// Bounded in practice, because each caller waits for its command to complete.
     commands: mpsc::UnboundedSender<Command>,
-    options: Options,
+    options: ProducerOptions,
     /// The sticky partitioner of each topic.
-    sticky: Mutex<BTreeMap<String, Sticky>>,
+    sticky: Mutex<BTreeMap<String, StickyPartitioner>>,
 }
 
 impl Producer {
@@ -303,14 +305,14 @@ impl Producer {
         };
         // The waits are rare, and boxed to keep this future small.
         let mut now = Some(now_ms());
-        let info = match inner.cluster.remembered(topic, now) {
+        let info = match inner.cluster.cached_topic_refreshing(topic, now) {
             Some(info) => info,
             None => {
                 now = None;
                 Box::pin(inner.cluster.await_topic(topic)).await?
             }
         };
-        let partition = inner.place(&info, &record, bytes);
+        let partition = inner.choose_partition(&info, &record, bytes);
         if !info.has_partition(partition) {
             now = None;
             Box::pin(inner.find_partition(topic, partition)).await?;
@@ -336,12 +338,12 @@ impl Producer {
     /// # Cancel safety
     /// Cancel safe: the flush continues in the background.
     pub async fn flush(&self) {
-        self.settle().await;
+        self.try_flush().await;
     }
 
     /// Flushes, and returns false if the sender task has ended, in which case the records' outcome
     /// is unknown.
-    async fn settle(&self) -> bool {
+    async fn try_flush(&self) -> bool {
         let (done, wait) = oneshot::channel();
         self.inner.commands.send(Command::Flush(done)).is_ok() && wait.await.is_ok()
     }
@@ -350,15 +352,15 @@ impl Producer {
     ///
     /// # Cancel safety
     /// Cancel safe: records are rejected from the first poll on, and only the count of undelivered records is lost.
-    pub async fn close(&self) -> Closed {
-        self.inner.shared.queues().closed = true;
+    pub async fn close(&self) -> CloseSummary {
+        self.inner.shared.accumulator().closed = true;
         self.flush().await;
         let undelivered = self.inner.shared.undelivered.load(Ordering::Acquire);
-        Closed { undelivered }
+        CloseSummary { undelivered }
     }
 }
 
-impl Inner {
+impl ProducerInner {
     /// Queues a record for which `bytes` of the buffer are reserved.
     fn push(
         &self,
@@ -368,12 +370,12 @@ impl Inner {
         bytes: usize,
     ) -> Result<Delivery, SendError> {
         let pushed = {
-            let mut queues = self.shared.queues();
-            if queues.closed {
+            let mut accumulator = self.shared.accumulator();
+            if accumulator.closed {
                 self.shared.buffer.add_permits(bytes);
                 return Err(SendError::Closed);
             }
-            queues.push(to, record, timestamp, bytes, Instant::now)
+            accumulator.push(to, record, timestamp, bytes, Instant::now)
         };
         match pushed {
             Ok(pushed) => {
@@ -389,7 +391,7 @@ impl Inner {
         }
     }
 
-    fn place(&self, info: &TopicInfo, record: &Record, bytes: usize) -> i32 {
+    fn choose_partition(&self, info: &TopicInfo, record: &Record, bytes: usize) -> i32 {
         let chosen = record
             .partition
             .or_else(|| self.partitioner.as_ref()?.0(record, info));
@@ -400,7 +402,9 @@ impl Inner {
             let by_key = |key| self.options.key_hash.partition(key, info.partitions.len());
             let at = record.key.as_deref().and_then(by_key);
             let at = at.unwrap_or_else(|| self.sticky_partition(info, bytes));
-            info.partitions.get(at).map_or(-1, |place| place.index)
+            info.partitions
+                .get(at)
+                .map_or(-1, |metadata| metadata.index)
         })
     }
 
@@ -430,25 +434,31 @@ impl Inner {
             Some(sticky) => sticky,
             None => topics
                 .entry(info.name.clone())
-                .or_insert_with(Sticky::random),
+                .or_insert_with(StickyPartitioner::random),
         };
-        let is_led = |at: usize| info.partitions.get(at).is_some_and(|p| p.leader.is_some());
+        let has_leader = |at: usize| info.partitions.get(at).is_some_and(|p| p.leader.is_some());
         let count = info.partitions.len();
-        let place = sticky.next(bytes, self.options.batch_bytes, count, is_led);
+        let choice = sticky.next(bytes, self.options.batch_bytes, count, has_leader);
         // Nothing else would refresh the metadata of a partition that gets no records.
-        if place.passed_over && self.shared.queues().unled.insert(info.name.as_str().into()) {
+        if choice.skipped_leaderless
+            && self
+                .shared
+                .accumulator()
+                .leaderless_topics
+                .insert(info.name.as_str().into())
+        {
             self.shared.wake.notify_one();
         }
-        place.partition
+        choice.partition
     }
 
     /// Flushes the lingering batches, and reserves `permits` bytes of the buffer once they are
     /// free.
     async fn wait_for_buffer(&self, permits: u32) -> Result<(), SendError> {
-        self.shared.queues().flush();
+        self.shared.accumulator().flush();
         self.shared.wake.notify_one();
-        let room = self.shared.buffer.acquire_many(permits).await;
-        room.map_err(|_| SendError::Closed)?.forget();
+        let acquired = self.shared.buffer.acquire_many(permits).await;
+        acquired.map_err(|_| SendError::Closed)?.forget();
         Ok(())
     }
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use crate::cluster::TopicInfo;
 use crate::record::Record;
 
-type Choose = dyn Fn(&Record, &TopicInfo) -> Option<i32> + Send + Sync;
+type PartitionFn = dyn Fn(&Record, &TopicInfo) -> Option<i32> + Send + Sync;
 
 /// The application's partitioner.
 #[derive(Clone)]
-pub(crate) struct Custom(pub Arc<Choose>);
+pub(crate) struct CustomPartitioner(pub Arc<PartitionFn>);
 
-impl std::fmt::Debug for Custom {
+impl std::fmt::Debug for CustomPartitioner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Custom")
     }
@@ -79,23 +79,23 @@ fn murmur2(data: &[u8]) -> u32 {
 
 /// The current partition for records without a key.
 #[derive(Debug, Default)]
-pub(crate) struct Sticky {
+pub(crate) struct StickyPartitioner {
     turn: usize,
     bytes: usize,
 }
 
 /// The partition that was chosen for a record without a key.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct PartitionChoice {
     pub partition: usize,
     /// Whether a partition was skipped because it has no leader.
-    pub passed_over: bool,
+    pub skipped_leaderless: bool,
 }
 
-impl Sticky {
+impl StickyPartitioner {
     /// Starts at a random partition, so that short-lived producers spread their records.
-    pub fn random() -> Sticky {
-        Sticky {
+    pub fn random() -> StickyPartitioner {
+        StickyPartitioner {
             turn: RandomState::new().hash_one(0) as usize,
             bytes: 0,
         }
@@ -107,8 +107,8 @@ impl Sticky {
         bytes: usize,
         batch_bytes: usize,
         partitions: usize,
-        is_led: impl Fn(usize) -> bool,
-    ) -> Place {
+        has_leader: impl Fn(usize) -> bool,
+    ) -> PartitionChoice {
         if self.bytes > 0 && self.bytes.saturating_add(bytes) > batch_bytes {
             self.turn = self.turn.wrapping_add(1);
             self.bytes = 0;
@@ -116,16 +116,16 @@ impl Sticky {
         let partition = |turn: usize| turn.checked_rem(partitions).unwrap_or(0);
         let mut turns = (0..partitions).map(|ahead| self.turn.wrapping_add(ahead));
         // If no partition has a leader, any will do.
-        let turn = turns.find(|turn| is_led(partition(*turn)));
+        let turn = turns.find(|turn| has_leader(partition(*turn)));
         let turn = turn.unwrap_or(self.turn);
-        let passed_over = turn != self.turn;
-        if passed_over {
+        let skipped_leaderless = turn != self.turn;
+        if skipped_leaderless {
             (self.turn, self.bytes) = (turn, 0);
         }
         self.bytes = self.bytes.saturating_add(bytes);
-        Place {
+        PartitionChoice {
             partition: partition(turn),
-            passed_over,
+            skipped_leaderless,
         }
     }
 }
@@ -161,12 +161,13 @@ mod tests {
 
     #[test]
     fn keyless_records_fill_one_batch_after_the_other() {
-        let mut sticky = Sticky::default();
-        let next = |bytes, sticky: &mut Sticky| sticky.next(bytes, 100, 2, |_| true).partition;
-        let places: Vec<usize> = (0..6).map(|_| next(40, &mut sticky)).collect();
-        assert_eq!(places, [0, 0, 1, 1, 0, 0]);
+        let mut sticky = StickyPartitioner::default();
+        let next =
+            |bytes, sticky: &mut StickyPartitioner| sticky.next(bytes, 100, 2, |_| true).partition;
+        let partitions: Vec<usize> = (0..6).map(|_| next(40, &mut sticky)).collect();
+        assert_eq!(partitions, [0, 0, 1, 1, 0, 0]);
         assert_eq!(
-            next(1000, &mut Sticky::default()),
+            next(1000, &mut StickyPartitioner::default()),
             0,
             "a large record has to go somewhere"
         );
@@ -174,13 +175,13 @@ mod tests {
 
     #[test]
     fn keyless_records_pass_over_partitions_without_a_leader() {
-        let mut sticky = Sticky::default();
+        let mut sticky = StickyPartitioner::default();
         let mut next = |led: &[usize]| {
-            let place = sticky.next(60, 100, 3, |at| led.contains(&at));
-            (place.partition, place.passed_over)
+            let choice = sticky.next(60, 100, 3, |at| led.contains(&at));
+            (choice.partition, choice.skipped_leaderless)
         };
-        let places: Vec<_> = (0..4).map(|_| next(&[0, 2])).collect();
-        assert_eq!(places, [(0, false), (2, true), (0, false), (2, true)]);
+        let partitions: Vec<_> = (0..4).map(|_| next(&[0, 2])).collect();
+        assert_eq!(partitions, [(0, false), (2, true), (0, false), (2, true)]);
         assert_eq!(next(&[]), (0, false), "the next one, if none has a leader");
     }
 

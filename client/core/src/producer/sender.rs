@@ -16,13 +16,18 @@ use logd_proto::{ErrorCode, message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::accumulator::TopicPartition;
 use super::delivery::PendingDeliveries;
-use super::lane::{Flight, IN_FLIGHT_MAX, Identity, Lane, Verdict};
-use super::queues::LaneKey;
-use super::wire::{Answer, Answered, Item, Outcome, Terms, serve};
-use super::{Options, RecordMetadata, Shared};
+use super::in_flight::{
+    BatchAction, IN_FLIGHT_MAX, InFlightBatch, InFlightBatches, ProducerIdAndEpoch,
+};
+use super::request::{
+    CompletedRequests, OutgoingBatch, PartitionResponse, RequestOptions, SendOutcome,
+    run_broker_queue,
+};
+use super::{ProducerOptions, RecordMetadata, SharedState};
 use crate::buffer_pool::TRIM_AFTER;
-use crate::cluster::{Cluster, cap};
+use crate::cluster::{Cluster, max_version};
 use crate::error::{DeliveryError, RequestError};
 use crate::telemetry;
 
@@ -43,32 +48,34 @@ pub(super) enum Command {
 
 /// The result of a background request.
 #[derive(Debug)]
-enum Report {
-    Identity(Result<Identity, RequestError>),
-    Refreshed(Arc<str>),
+enum BackgroundResult {
+    ProducerId(Result<ProducerIdAndEpoch, RequestError>),
+    MetadataRefreshed(Arc<str>),
 }
 
 #[derive(Debug)]
-struct Node {
+struct BrokerQueue {
     outstanding: usize,
-    jobs: mpsc::UnboundedSender<Vec<Item>>,
+    jobs: mpsc::UnboundedSender<Vec<OutgoingBatch>>,
 }
 
 /// The state of the producer ID that all partitions share.
 #[derive(Debug, PartialEq)]
-enum Identification {
+enum ProducerIdState {
     Unknown,
-    Asked { instead_of: Option<Identity> },
-    Known(Identity),
+    Requested {
+        previous: Option<ProducerIdAndEpoch>,
+    },
+    Known(ProducerIdAndEpoch),
 }
 
-impl Identification {
+impl ProducerIdState {
     /// The latest producer ID. Partitions that have not invalidated it keep using it.
-    fn known(&self) -> Option<Identity> {
+    fn known(&self) -> Option<ProducerIdAndEpoch> {
         match self {
-            Identification::Unknown => None,
-            Identification::Asked { instead_of } => *instead_of,
-            Identification::Known(known) => Some(*known),
+            ProducerIdState::Unknown => None,
+            ProducerIdState::Requested { previous } => *previous,
+            ProducerIdState::Known(known) => Some(*known),
         }
     }
 }
@@ -76,35 +83,35 @@ impl Identification {
 #[derive(Debug)]
 pub(super) struct Sender {
     cluster: Arc<Cluster>,
-    shared: Arc<Shared>,
-    options: Options,
+    shared: Arc<SharedState>,
+    options: ProducerOptions,
     commands: mpsc::UnboundedReceiver<Command>,
-    lanes: BTreeMap<LaneKey, Lane>,
-    nodes: HashMap<i32, Node>,
-    identification: Identification,
+    in_flight: BTreeMap<TopicPartition, InFlightBatches>,
+    brokers: HashMap<i32, BrokerQueue>,
+    producer_id: ProducerIdState,
     /// The number of consecutive InitProducerId failures, and the last error.
-    unidentified: Option<(u32, RequestError)>,
-    flights: u64,
+    producer_id_failures: Option<(u32, RequestError)>,
+    last_in_flight_id: u64,
     /// Working memory for compression; `None` if no batch was built since the buffers were trimmed.
     scratch: Option<Vec<u8>>,
     refreshing: HashSet<Arc<str>>,
     flushes: Vec<(u64, oneshot::Sender<()>)>,
     // The channels are bounded in practice: each outstanding request sends one message.
-    answers: (
-        mpsc::UnboundedSender<Answered>,
-        mpsc::UnboundedReceiver<Answered>,
+    responses: (
+        mpsc::UnboundedSender<CompletedRequests>,
+        mpsc::UnboundedReceiver<CompletedRequests>,
     ),
-    reports: (
-        mpsc::UnboundedSender<Report>,
-        mpsc::UnboundedReceiver<Report>,
+    background_results: (
+        mpsc::UnboundedSender<BackgroundResult>,
+        mpsc::UnboundedReceiver<BackgroundResult>,
     ),
 }
 
 impl Sender {
     pub fn new(
         cluster: Arc<Cluster>,
-        shared: Arc<Shared>,
-        options: Options,
+        shared: Arc<SharedState>,
+        options: ProducerOptions,
         commands: mpsc::UnboundedReceiver<Command>,
     ) -> Sender {
         Sender {
@@ -112,16 +119,16 @@ impl Sender {
             shared,
             options,
             commands,
-            lanes: BTreeMap::new(),
-            nodes: HashMap::new(),
-            identification: Identification::Unknown,
-            unidentified: None,
-            flights: 0,
+            in_flight: BTreeMap::new(),
+            brokers: HashMap::new(),
+            producer_id: ProducerIdState::Unknown,
+            producer_id_failures: None,
+            last_in_flight_id: 0,
             scratch: None,
             refreshing: HashSet::new(),
             flushes: Vec::new(),
-            answers: mpsc::unbounded_channel(),
-            reports: mpsc::unbounded_channel(),
+            responses: mpsc::unbounded_channel(),
+            background_results: mpsc::unbounded_channel(),
         }
     }
 
@@ -132,15 +139,15 @@ impl Sender {
             let now = Instant::now();
             self.expire(now);
             self.dispatch(now).await;
-            self.answer_flushes();
+            self.complete_flushes();
             if abandoned && self.oldest().is_none() {
                 return;
             }
             let wake_at = self.next_deadline(now);
             let trim_at = (wake_at.is_none() && self.scratch.is_some()).then(|| now + TRIM_AFTER);
             tokio::select! {
-                Some(answered) = self.answers.1.recv() => self.settle(answered),
-                Some(report) = self.reports.1.recv() => self.note(report),
+                Some(completed) = self.responses.1.recv() => self.on_response(completed),
+                Some(result) = self.background_results.1.recv() => self.on_background_result(result),
                 command = self.commands.recv(), if !abandoned => match command {
                     Some(Command::Flush(done)) => self.flush(done),
                     None => abandoned = self.abandon(),
@@ -149,19 +156,19 @@ impl Sender {
                 () = sleep_until(wake_at) => {}
                 () = sleep_until(trim_at) => {
                     self.scratch = None;
-                    self.shared.queues().buffers.trim();
+                    self.shared.accumulator().buffers.trim();
                 }
             }
         }
     }
 
     fn flush(&mut self, done: oneshot::Sender<()>) {
-        let bound = self.shared.queues().flush();
+        let bound = self.shared.accumulator().flush();
         self.flushes.push((bound, done));
     }
 
     fn abandon(&mut self) -> bool {
-        self.shared.queues().flush();
+        self.shared.accumulator().flush();
         if self.oldest().is_some() {
             tracing::warn!(
                 target: LOG_TARGET,
@@ -173,12 +180,16 @@ impl Sender {
 
     /// The ID of the oldest incomplete batch.
     fn oldest(&self) -> Option<u64> {
-        let waiting = self.shared.queues().oldest();
-        let flying = self.lanes.values().filter_map(Lane::oldest).min();
-        waiting.into_iter().chain(flying).min()
+        let waiting = self.shared.accumulator().oldest();
+        let oldest_in_flight = self
+            .in_flight
+            .values()
+            .filter_map(InFlightBatches::oldest)
+            .min();
+        waiting.into_iter().chain(oldest_in_flight).min()
     }
 
-    fn answer_flushes(&mut self) {
+    fn complete_flushes(&mut self) {
         if self.flushes.is_empty() {
             return;
         }
@@ -196,29 +207,39 @@ impl Sender {
 
     fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let give_up_after = self.options.retry.give_up_after;
-        let mut queues = self.shared.queues();
-        let queued = queues.oldest_born().map(|born| born + give_up_after);
+        let mut queues = self.shared.accumulator();
+        let queued = queues
+            .oldest_created_at()
+            .map(|created_at| created_at + give_up_after);
         let due = queues.set_timer(now);
         drop(queues);
-        let lanes = self.lanes.values().flat_map(|lane| {
-            let expires = lane.oldest_born().map(|born| born + give_up_after);
-            [lane.rests_until(now), expires]
+        let in_flight = self.in_flight.values().flat_map(|batches| {
+            let expires = batches
+                .oldest_created_at()
+                .map(|created_at| created_at + give_up_after);
+            [batches.backoff_until(now), expires]
         });
-        lanes.chain([queued, due]).flatten().min()
+        in_flight.chain([queued, due]).flatten().min()
     }
 
     /// Sends whatever may be sent.
     async fn dispatch(&mut self, mut now: Instant) {
-        let unled = std::mem::take(&mut self.shared.queues().unled);
-        unled.iter().for_each(|topic| self.refresh(topic));
+        let leaderless_topics = std::mem::take(&mut self.shared.accumulator().leaderless_topics);
+        leaderless_topics
+            .iter()
+            .for_each(|topic| self.refresh(topic));
         loop {
-            let mut due = self.shared.queues().due(now);
+            let mut due = self.shared.accumulator().due(now);
             due.sort_unstable_by_key(|(batch, _)| *batch);
-            let retries = self.lanes.iter().filter(|(_, lane)| lane.has_retry());
-            let retries: BTreeSet<LaneKey> = retries.map(|(key, _)| key.clone()).collect_btree();
+            let retries = self
+                .in_flight
+                .iter()
+                .filter(|(_, batches)| batches.has_retry());
+            let retries: BTreeSet<TopicPartition> =
+                retries.map(|(key, _)| key.clone()).collect_btree();
             // A request has one batch per partition, and takes the oldest first so that no partition starves.
             due.retain(|(_, key)| !retries.contains(key));
-            let mut jobs: BTreeMap<i32, (usize, Vec<Item>)> = BTreeMap::new();
+            let mut jobs: BTreeMap<i32, (usize, Vec<OutgoingBatch>)> = BTreeMap::new();
             for key in retries
                 .into_iter()
                 .chain(due.into_iter().map(|(_, key)| key))
@@ -227,15 +248,15 @@ impl Sender {
                     continue;
                 };
                 if self
-                    .nodes
+                    .brokers
                     .get(&leader)
-                    .is_some_and(|node| node.outstanding >= IN_FLIGHT_MAX)
+                    .is_some_and(|broker| broker.outstanding >= IN_FLIGHT_MAX)
                 {
                     continue;
                 }
                 let (bytes, items) = jobs.entry(leader).or_default();
                 if *bytes < REQUEST_BYTES_MAX
-                    && let Some(item) = self.next_of(key, now)
+                    && let Some(item) = self.next_batch(key, now)
                 {
                     *bytes += item.bytes.len();
                     items.push(item);
@@ -246,7 +267,7 @@ impl Sender {
                 return;
             }
             for (leader, (_, mut items)) in jobs {
-                items.sort_unstable_by(|a, b| a.lane.cmp(&b.lane));
+                items.sort_unstable_by(|a, b| a.topic_partition.cmp(&b.topic_partition));
                 self.submit(leader, items);
             }
             if self.options.compression != Compression::None {
@@ -257,7 +278,7 @@ impl Sender {
         }
     }
 
-    fn leader(&mut self, key: &LaneKey) -> Option<i32> {
+    fn leader(&mut self, key: &TopicPartition) -> Option<i32> {
         let leader = self.cluster.leader(&key.topic, key.partition);
         if leader.is_none() {
             self.refresh(&key.topic);
@@ -265,56 +286,73 @@ impl Sender {
         leader
     }
 
-    fn submit(&mut self, leader: i32, items: Vec<Item>) {
-        let node = self.nodes.entry(leader).or_insert_with(|| {
+    fn submit(&mut self, leader: i32, items: Vec<OutgoingBatch>) {
+        let broker = self.brokers.entry(leader).or_insert_with(|| {
             let (jobs, queue) = mpsc::unbounded_channel();
             let cluster = Arc::clone(&self.cluster);
-            let terms = Terms {
+            let options = RequestOptions {
                 acks: self.options.acks,
-                transactional_id: self.shared.scope.as_ref().map(|scope| scope.id.clone()),
+                transactional_id: self
+                    .shared
+                    .transaction_state
+                    .as_ref()
+                    .map(|transaction| transaction.id.clone()),
             };
-            tokio::spawn(serve(cluster, leader, terms, queue, self.answers.0.clone()));
-            Node {
+            tokio::spawn(run_broker_queue(
+                cluster,
+                leader,
+                options,
+                queue,
+                self.responses.0.clone(),
+            ));
+            BrokerQueue {
                 outstanding: 0,
                 jobs,
             }
         });
-        node.outstanding += 1;
+        broker.outstanding += 1;
         // The task on the other end lives as long as this sender does.
-        node.jobs.send(items).ok();
+        broker.jobs.send(items).ok();
     }
 
     /// The next batch that a partition may send. Retries come first.
-    fn next_of(&mut self, key: LaneKey, now: Instant) -> Option<Item> {
-        if let Some(first) = self.lanes.get(&key).and_then(Lane::awaiting_identity) {
-            let fresh = self.identity_for(&key)?;
-            if let Err(why) = self.lanes.get_mut(&key)?.renumber(fresh) {
-                self.refuse(&key, first, DeliveryError::Encode(why));
+    fn next_batch(&mut self, key: TopicPartition, now: Instant) -> Option<OutgoingBatch> {
+        if let Some(first) = self
+            .in_flight
+            .get(&key)
+            .and_then(InFlightBatches::awaiting_producer_id)
+        {
+            let fresh = self.producer_id_for(&key)?;
+            if let Err(why) = self.in_flight.get_mut(&key)?.renumber(fresh) {
+                self.fail_with_later(&key, first, DeliveryError::Encode(why));
             }
         }
-        let lane = self.lanes.entry(key.clone()).or_insert_with(Lane::new);
-        if let Some(flight) = lane.relaunch(now) {
-            let (flight, bytes) = (flight.id, flight.bytes.clone());
-            return Some(Item {
-                lane: key,
-                flight,
+        let batches = self
+            .in_flight
+            .entry(key.clone())
+            .or_insert_with(InFlightBatches::new);
+        if let Some(in_flight_batch) = batches.next_retry(now) {
+            let (in_flight_id, bytes) = (in_flight_batch.id, in_flight_batch.bytes.clone());
+            return Some(OutgoingBatch {
+                topic_partition: key,
+                in_flight_id,
                 bytes,
             });
         }
-        if !lane.has_room() || lane.rests_until(now).is_some() {
+        if !batches.has_capacity() || batches.backoff_until(now).is_some() {
             return None;
         }
         let identity = if self.options.idempotence {
-            Some(self.identity_for(&key)?)
+            Some(self.producer_id_for(&key)?)
         } else {
             None
         };
-        let lane = self.lanes.get_mut(&key)?;
+        let batches = self.in_flight.get_mut(&key)?;
         let (batch, numbers) = {
-            let mut queues = self.shared.queues();
+            let mut queues = self.shared.accumulator();
             let count = queues.due_len(&key, now)?;
             let numbers = match identity {
-                Some(identity) => Some((identity, lane.number(identity, count)?)),
+                Some(identity) => Some((identity, batches.reserve_sequence(identity, count)?)),
                 None => None,
             };
             (queues.take(&key, now)?, numbers)
@@ -323,32 +361,32 @@ impl Sender {
         if let Some((identity, first)) = numbers {
             builder = builder.producer(identity.id, identity.epoch, first);
         }
-        if self.shared.scope.is_some() {
+        if self.shared.transaction_state.is_some() {
             builder = builder.transactional();
         }
         match builder.build_in_place(self.scratch.get_or_insert_default()) {
             Ok(buffer) => {
                 let bytes = batch.lease.freeze(buffer);
-                self.flights += 1;
-                let flight = self.flights;
-                lane.launch(Flight {
-                    id: flight,
+                self.last_in_flight_id += 1;
+                let in_flight_id = self.last_in_flight_id;
+                batches.push(InFlightBatch {
+                    id: in_flight_id,
                     batch: batch.id,
                     bytes: bytes.clone(),
                     deliveries: batch.deliveries,
                     permits: batch.permits,
-                    born: batch.born,
+                    created_at: batch.created_at,
                     sent: true,
                     follows_gap: false,
                 });
-                Some(Item {
-                    lane: key,
-                    flight,
+                Some(OutgoingBatch {
+                    topic_partition: key,
+                    in_flight_id,
                     bytes,
                 })
             }
             Err(error) => {
-                lane.spend();
+                batches.invalidate_producer_id();
                 let error = DeliveryError::Encode(error.to_string().into());
                 self.fail(batch.deliveries, batch.permits, &error);
                 None
@@ -358,59 +396,67 @@ impl Sender {
 
     /// The producer ID for a partition's next batch. Requests a new one if the partition cannot use
     /// the current one.
-    fn identity_for(&mut self, key: &LaneKey) -> Option<Identity> {
-        if let Some(scope) = &self.shared.scope {
-            let known = scope.identity();
-            return (!self.lanes.get(key)?.needs_other_than(known)).then_some(known);
+    fn producer_id_for(&mut self, key: &TopicPartition) -> Option<ProducerIdAndEpoch> {
+        if let Some(transaction) = &self.shared.transaction_state {
+            let known = transaction.producer();
+            return (!self.in_flight.get(key)?.has_invalidated(known)).then_some(known);
         }
-        let known = self.identification.known();
+        let known = self.producer_id.known();
         if let Some(known) = known
-            && !self.lanes.get(key)?.needs_other_than(known)
+            && !self.in_flight.get(key)?.has_invalidated(known)
         {
             return Some(known);
         }
-        if matches!(self.identification, Identification::Asked { .. }) {
+        if matches!(self.producer_id, ProducerIdState::Requested { .. }) {
             return None;
         }
-        self.identification = Identification::Asked { instead_of: known };
-        let failures = self.unidentified.as_ref().map_or(0, |(times, _)| *times);
+        self.producer_id = ProducerIdState::Requested { previous: known };
+        let failures = self
+            .producer_id_failures
+            .as_ref()
+            .map_or(0, |(times, _)| *times);
         let pause = self.options.retry.backoff(failures + 1);
-        let (cluster, reports) = (Arc::clone(&self.cluster), self.reports.0.clone());
+        let (cluster, background_results) =
+            (Arc::clone(&self.cluster), self.background_results.0.clone());
         tokio::spawn(async move {
-            let identity = new_identity(&cluster).await;
+            let identity = init_producer_id(&cluster).await;
             if identity.as_ref().is_err_and(RequestError::is_retriable) {
                 tokio::time::sleep(pause).await;
             }
-            reports.send(Report::Identity(identity)).ok();
+            background_results
+                .send(BackgroundResult::ProducerId(identity))
+                .ok();
         });
         None
     }
 
-    fn note(&mut self, report: Report) {
-        match report {
-            Report::Refreshed(topic) => drop(self.refreshing.remove(&topic)),
-            Report::Identity(Ok(identity)) => {
-                self.identification = Identification::Known(identity);
-                self.unidentified = None;
+    fn on_background_result(&mut self, result: BackgroundResult) {
+        match result {
+            BackgroundResult::MetadataRefreshed(topic) => drop(self.refreshing.remove(&topic)),
+            BackgroundResult::ProducerId(Ok(identity)) => {
+                self.producer_id = ProducerIdState::Known(identity);
+                self.producer_id_failures = None;
             }
-            Report::Identity(Err(error)) => {
-                let known = self.identification.known();
-                self.identification = known.map_or(Identification::Unknown, Identification::Known);
+            BackgroundResult::ProducerId(Err(error)) => {
+                let known = self.producer_id.known();
+                self.producer_id = known.map_or(ProducerIdState::Unknown, ProducerIdState::Known);
                 if error.is_retriable() {
                     // Partitions that still need a producer ID request one again, until their
                     // batches expire.
-                    let failures = self.unidentified.take().map_or(0, |(times, _)| times);
-                    self.unidentified = Some((failures.saturating_add(1), error));
+                    let failures = self
+                        .producer_id_failures
+                        .take()
+                        .map_or(0, |(times, _)| times);
+                    self.producer_id_failures = Some((failures.saturating_add(1), error));
                     return;
                 }
-                let waiting = self.shared.queues().take_all();
+                let waiting = self.shared.accumulator().take_all();
                 let error = DeliveryError::NoProducerId(error);
-                let stuck = self
-                    .lanes
-                    .iter()
-                    .filter_map(|(key, lane)| Some((key.clone(), lane.awaiting_identity()?)));
+                let stuck = self.in_flight.iter().filter_map(|(key, batches)| {
+                    Some((key.clone(), batches.awaiting_producer_id()?))
+                });
                 for (key, first) in Vec::from_iter(stuck) {
-                    self.refuse(&key, first, error.clone());
+                    self.fail_with_later(&key, first, error.clone());
                 }
                 for (_, batch) in waiting {
                     self.fail(batch.deliveries, batch.permits, &error);
@@ -424,7 +470,8 @@ impl Sender {
         if !self.refreshing.insert(Arc::clone(topic)) {
             return;
         }
-        let (cluster, reports) = (Arc::clone(&self.cluster), self.reports.0.clone());
+        let (cluster, background_results) =
+            (Arc::clone(&self.cluster), self.background_results.0.clone());
         let (topic, pause) = (Arc::clone(topic), self.options.retry.backoff_min);
         tokio::spawn(async move {
             if let Err(error) = cluster.refresh(&topic).await {
@@ -432,208 +479,224 @@ impl Sender {
             }
             // The pause prevents a busy loop while a partition has no leader.
             tokio::time::sleep(pause).await;
-            reports.send(Report::Refreshed(topic)).ok();
+            background_results
+                .send(BackgroundResult::MetadataRefreshed(topic))
+                .ok();
         });
     }
 
-    fn settle(&mut self, answered: Answered) {
-        if let Some(node) = self.nodes.get_mut(&answered.node) {
-            node.outstanding = node.outstanding.saturating_sub(answered.requests);
+    fn on_response(&mut self, completed: CompletedRequests) {
+        if let Some(broker) = self.brokers.get_mut(&completed.node) {
+            broker.outstanding = broker.outstanding.saturating_sub(completed.requests);
         }
-        for outcome in answered.outcomes {
-            self.settle_one(outcome);
+        for outcome in completed.outcomes {
+            self.on_batch_outcome(outcome);
         }
     }
 
-    fn settle_one(&mut self, outcome: Outcome) {
-        let Outcome {
-            lane: key,
-            flight: id,
+    fn on_batch_outcome(&mut self, outcome: SendOutcome) {
+        let SendOutcome {
+            topic_partition: key,
+            in_flight_id: id,
             result,
         } = outcome;
-        let Some(lane) = self.lanes.get_mut(&key) else {
+        let Some(batches) = self.in_flight.get_mut(&key) else {
             return;
         };
-        let answer = match result {
-            Ok(answer) => answer,
+        let response = match result {
+            Ok(response) => response,
             // The request was not sent, and a retry would fail in the same way.
             Err(error @ (RequestError::Encode(_) | RequestError::Unsupported { .. })) => {
                 let error = DeliveryError::Encode(error.to_string().into());
-                return self.refuse(&key, id, error);
+                return self.fail_with_later(&key, id, error);
             }
-            Err(error) => return self.again(&key, id, error.to_string()),
+            Err(error) => return self.retry_batch(&key, id, error.to_string()),
         };
-        match lane.judge(id, answer.code) {
-            Verdict::Stored => {
-                if let Some(flight) = lane.stored(id) {
-                    self.deliver(&key, flight, &answer);
+        match batches.classify(id, response.code) {
+            BatchAction::Complete => {
+                if let Some(in_flight_batch) = batches.stored(id) {
+                    self.complete_batch(&key, in_flight_batch, &response);
                 }
             }
-            Verdict::Again => {
-                let why = answer
+            BatchAction::Retry => {
+                let why = response
                     .message
-                    .unwrap_or_else(|| crate::error::name(answer.code));
-                self.again(&key, id, why);
+                    .unwrap_or_else(|| crate::error::name(response.code));
+                self.retry_batch(&key, id, why);
             }
-            Verdict::Renumber => lane.confirm_gap(id),
-            Verdict::TooLarge => self.divide(&key, id),
-            Verdict::Refused
-                if self.shared.scope.is_none()
-                    && (1..=ISOLATED_RECORDS_MAX).contains(&answer.invalid_records)
-                    && lane.holds_more_than(id, answer.invalid_records) =>
+            BatchAction::Renumber => batches.confirm_gap(id),
+            BatchAction::Split => self.split_batch(&key, id),
+            BatchAction::Fail
+                if self.shared.transaction_state.is_none()
+                    && (1..=ISOLATED_RECORDS_MAX).contains(&response.invalid_records)
+                    && batches.has_more_records_than(id, response.invalid_records) =>
             {
-                match lane.divide(id, self.flights + 1, usize::MAX) {
-                    Ok((parts, _)) => self.flights += parts as u64,
-                    Err(why) => self.refuse(&key, id, DeliveryError::Encode(why)),
+                match batches.split(id, self.last_in_flight_id + 1, usize::MAX) {
+                    Ok((parts, _)) => self.last_in_flight_id += parts as u64,
+                    Err(why) => self.fail_with_later(&key, id, DeliveryError::Encode(why)),
                 }
             }
-            Verdict::Refused => {
+            BatchAction::Fail => {
                 let error = DeliveryError::Refused {
                     topic: Arc::clone(&key.topic),
                     partition: key.partition,
-                    code: answer.code,
-                    message: answer.message,
+                    code: response.code,
+                    message: response.message,
                 };
                 // A transaction fails as a whole. After an unexplained gap, the broker cannot tell what is stored.
-                if self.shared.scope.is_some()
+                if self.shared.transaction_state.is_some()
                     || matches!(
-                        answer.code,
+                        response.code,
                         ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId
                     )
                 {
-                    self.refuse(&key, id, error);
-                } else if let Some(flight) = lane.skip(id) {
-                    self.fail(flight.deliveries, flight.permits, &error);
+                    self.fail_with_later(&key, id, error);
+                } else if let Some(in_flight_batch) = batches.remove_rejected(id) {
+                    self.fail(in_flight_batch.deliveries, in_flight_batch.permits, &error);
                 }
             }
         }
     }
 
-    fn again(&mut self, key: &LaneKey, id: u64, why: String) {
+    fn retry_batch(&mut self, key: &TopicPartition, id: u64, why: String) {
         let retry = self.options.retry;
-        let Some(lane) = self.lanes.get_mut(key) else {
+        let Some(batches) = self.in_flight.get_mut(key) else {
             return;
         };
         tracing::debug!(target: LOG_TARGET, topic = %key.topic, partition = key.partition, %why, "batch will be retried");
         *self.shared.last_retry() = Some(format!("{}/{}: {why}", key.topic, key.partition));
-        if let Some(failures) = lane.again(id, why) {
-            lane.rest(Instant::now(), retry.backoff(failures));
+        if let Some(failures) = batches.mark_for_retry(id, why) {
+            batches.back_off(Instant::now(), retry.backoff(failures));
             self.refresh(&key.topic);
         }
     }
 
     /// Sends a batch that is too large for its topic again in parts. The topic's next batches are no larger than those.
-    fn divide(&mut self, key: &LaneKey, id: u64) {
-        let bytes_max = self.shared.queues().batch_bytes(&key.topic);
-        let Some(lane) = self.lanes.get_mut(key) else {
+    fn split_batch(&mut self, key: &TopicPartition, id: u64) {
+        let bytes_max = self.shared.accumulator().batch_bytes(&key.topic);
+        let Some(batches) = self.in_flight.get_mut(key) else {
             return;
         };
-        match lane.divide(id, self.flights + 1, bytes_max) {
+        match batches.split(id, self.last_in_flight_id + 1, bytes_max) {
             Ok((parts, bytes_max)) => {
-                self.flights += parts as u64;
-                self.shared.queues().fill_less(&key.topic, bytes_max);
+                self.last_in_flight_id += parts as u64;
+                self.shared
+                    .accumulator()
+                    .reduce_batch_bytes(&key.topic, bytes_max);
             }
-            Err(why) => self.refuse(key, id, DeliveryError::Encode(why)),
+            Err(why) => self.fail_with_later(key, id, DeliveryError::Encode(why)),
         }
     }
 
-    fn refuse(&mut self, key: &LaneKey, id: u64, error: DeliveryError) {
-        let Some((first, behind)) = self.lanes.get_mut(key).and_then(|lane| lane.refused(id))
+    fn fail_with_later(&mut self, key: &TopicPartition, id: u64, error: DeliveryError) {
+        let Some((first, later)) = self
+            .in_flight
+            .get_mut(key)
+            .and_then(|batches| batches.remove_with_later(id))
         else {
             return;
         };
         self.fail(first.deliveries, first.permits, &error);
-        let error = DeliveryError::Behind {
+        let error = DeliveryError::EarlierBatchFailed {
             topic: Arc::clone(&key.topic),
             partition: key.partition,
             cause: error.to_string().into(),
         };
-        for flight in behind {
-            self.fail(flight.deliveries, flight.permits, &error);
+        for in_flight_batch in later {
+            self.fail(in_flight_batch.deliveries, in_flight_batch.permits, &error);
         }
     }
 
     /// Fails the batches whose delivery timeout has passed, and all batches of a failed
     /// transaction.
     fn expire(&mut self, now: Instant) {
-        let doom = self.shared.doom();
-        let after = match doom {
+        let transaction_error = self.shared.transaction_error();
+        let after = match transaction_error {
             Some(_) => Duration::ZERO,
             None => self.options.retry.give_up_after,
         };
         let Some(oldest) = now.checked_sub(after) else {
             return;
         };
-        let late = |key: &LaneKey, last: &str| DeliveryError::Expired {
+        let expired_error = |key: &TopicPartition, last: &str| DeliveryError::Expired {
             topic: Arc::clone(&key.topic),
             partition: key.partition,
             after,
             last: last.into(),
         };
         let mut expired = Vec::new();
-        for (key, lane) in &mut self.lanes {
+        for (key, batches) in &mut self.in_flight {
             // An abort waits for the responses in flight, so that it does not overtake their batches.
-            let oldest = match lane.has_retry() {
+            let oldest = match batches.has_retry() {
                 true => Some(oldest),
                 false => now.checked_sub(self.options.retry.give_up_after),
             };
-            for flight in oldest.map(|at| lane.expire(at)).unwrap_or_default() {
-                let error = late(key, &lane.last_error);
-                expired.push((error, flight.deliveries, flight.permits));
+            for in_flight_batch in oldest.map(|at| batches.expire(at)).unwrap_or_default() {
+                let error = expired_error(key, &batches.last_error);
+                expired.push((error, in_flight_batch.deliveries, in_flight_batch.permits));
             }
         }
         // An expired batch may still arrive. A higher epoch keeps it from landing behind newer ones; a new id would not.
         if !expired.is_empty()
-            && let Identification::Known(identity) = &mut self.identification
+            && let ProducerIdState::Known(identity) = &mut self.producer_id
         {
             identity.epoch = identity.epoch.saturating_add(1);
         }
-        let queued = self.shared.queues().take_expired(oldest);
+        let queued = self.shared.accumulator().take_expired(oldest);
         for (key, batch) in queued {
-            let lane = self.lanes.get(&key);
-            let error = match self.lacks_identity(lane) {
+            let batches = self.in_flight.get(&key);
+            let error = match self.producer_id_error(batches) {
                 Some(error) => DeliveryError::NoProducerId(error.clone()),
-                None => late(
+                None => expired_error(
                     &key,
-                    lane.map_or("no leader is known", |lane| &lane.last_error),
+                    batches.map_or("no leader is known", |batches| &batches.last_error),
                 ),
             };
             expired.push((error, batch.deliveries, batch.permits));
         }
         for (error, deliveries, permits) in expired {
-            self.fail(deliveries, permits, doom.as_ref().unwrap_or(&error));
+            self.fail(
+                deliveries,
+                permits,
+                transaction_error.as_ref().unwrap_or(&error),
+            );
         }
     }
 
     /// The last InitProducerId error, if the partition is waiting for a producer ID.
-    fn lacks_identity(&self, lane: Option<&Lane>) -> Option<&RequestError> {
-        let (_, error) = self.unidentified.as_ref()?;
-        let known = self.identification.known();
-        let used_up = |known| lane.is_some_and(|lane| lane.needs_other_than(known));
-        known.is_none_or(used_up).then_some(error)
+    fn producer_id_error(&self, batches: Option<&InFlightBatches>) -> Option<&RequestError> {
+        let (_, error) = self.producer_id_failures.as_ref()?;
+        let known = self.producer_id.known();
+        let is_invalidated = |known| batches.is_some_and(|batches| batches.has_invalidated(known));
+        known.is_none_or(is_invalidated).then_some(error)
     }
 
-    fn deliver(&self, key: &LaneKey, flight: Flight, answer: &Answer) {
-        self.shared.buffer.add_permits(flight.permits);
+    fn complete_batch(
+        &self,
+        key: &TopicPartition,
+        in_flight_batch: InFlightBatch,
+        response: &PartitionResponse,
+    ) {
+        self.shared.buffer.add_permits(in_flight_batch.permits);
         telemetry::produced(
             &self.cluster.settings.client_id,
             &key.topic,
-            flight.deliveries.len(),
+            in_flight_batch.deliveries.len(),
         );
         // A duplicate that the broker no longer remembers in full has no offset.
-        let base = (answer.base_offset >= 0 && answer.code == ErrorCode::None)
-            .then_some(answer.base_offset);
-        flight.deliveries.complete(Ok(RecordMetadata {
+        let base = (response.base_offset >= 0 && response.code == ErrorCode::None)
+            .then_some(response.base_offset);
+        in_flight_batch.deliveries.complete(Ok(RecordMetadata {
             topic: Arc::clone(&key.topic),
             partition: key.partition,
             offset: base,
-            append_timestamp: (answer.append_timestamp >= 0).then_some(answer.append_timestamp),
+            append_timestamp: (response.append_timestamp >= 0).then_some(response.append_timestamp),
         }));
     }
 
     fn fail(&self, deliveries: PendingDeliveries, permits: usize, error: &DeliveryError) {
-        if let Some(scope) = &self.shared.scope {
-            scope.fail(error);
+        if let Some(transaction) = &self.shared.transaction_state {
+            transaction.fail(error);
         }
         self.shared.buffer.add_permits(permits);
         let lost = deliveries.len() as u64;
@@ -647,16 +710,20 @@ impl Drop for Sender {
     /// Fails the remaining batches if the runtime has shut down or this task has panicked.
     fn drop(&mut self) {
         let queued = {
-            let mut queues = self.shared.queues();
+            let mut queues = self.shared.accumulator();
             queues.closed = true;
             queues.take_all()
         };
         for (_, batch) in queued {
             self.fail(batch.deliveries, batch.permits, &DeliveryError::Closed);
         }
-        let lanes = std::mem::take(&mut self.lanes).into_values();
-        for flight in lanes.flat_map(Lane::into_flights) {
-            self.fail(flight.deliveries, flight.permits, &DeliveryError::Closed);
+        let in_flight = std::mem::take(&mut self.in_flight).into_values();
+        for in_flight_batch in in_flight.flat_map(InFlightBatches::into_batches) {
+            self.fail(
+                in_flight_batch.deliveries,
+                in_flight_batch.permits,
+                &DeliveryError::Closed,
+            );
         }
         self.shared.buffer.close();
     }
@@ -669,7 +736,7 @@ async fn sleep_until(at: Option<Instant>) {
     }
 }
 
-async fn new_identity(cluster: &Cluster) -> Result<Identity, RequestError> {
+async fn init_producer_id(cluster: &Cluster) -> Result<ProducerIdAndEpoch, RequestError> {
     let request = message!(InitProducerIdRequest {
         transactional_id: None,
         transaction_timeout_ms: i32::MAX,
@@ -678,12 +745,14 @@ async fn new_identity(cluster: &Cluster) -> Result<Identity, RequestError> {
     });
     let connection = cluster.any_connection().await?;
     let timeout = cluster.settings.request_timeout;
-    let response = connection.call(&request, cap::NEWEST, timeout).await?;
+    let response = connection
+        .call(&request, max_version::NEWEST, timeout)
+        .await?;
     match ErrorCode::from_code(response.error_code) {
-        ErrorCode::None => Ok(Identity {
+        ErrorCode::None => Ok(ProducerIdAndEpoch {
             id: response.producer_id,
             epoch: response.producer_epoch,
         }),
-        code => Err(connection.refused("InitProducerId", code)),
+        code => Err(connection.broker_error("InitProducerId", code)),
     }
 }

@@ -13,10 +13,10 @@ use logd_proto::{ErrorCode, message};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::lane::Identity;
-use super::scope::Scope;
+use super::in_flight::ProducerIdAndEpoch;
+use super::transaction_state::TransactionState;
 use super::{Acks, Delivery, Producer, ProducerBuilder};
-use crate::cluster::{Cluster, Purpose, cap};
+use crate::cluster::{Cluster, Purpose, max_version};
 use crate::consumer::group::GroupConsumer;
 use crate::error::{DeliveryError, SendError, TransactionError};
 use crate::record::Record;
@@ -63,22 +63,22 @@ impl TransactionalProducerBuilder {
     /// Returns [`TransactionError::Unsupported`] if the cluster lacks `transaction.version` 2, which Kafka supports
     /// from 4.0.
     pub async fn build(self) -> Result<TransactionalProducer, TransactionError> {
-        let coordinator = Coordinator {
+        let coordinator = CoordinatorClient {
             cluster: Arc::clone(&self.producer.cluster),
             id: Arc::clone(&self.id),
             timeout: self.timeout,
         };
-        let identity = coordinator.begin(None).await?;
-        let scope = Arc::new(Scope::new(self.id, identity));
+        let identity = coordinator.init_producer_id(None).await?;
+        let state = Arc::new(TransactionState::new(self.id, identity));
         let mut producer = self.producer.idempotence(true).acks(Acks::All);
-        let patience = &mut producer.options.retry.give_up_after;
+        let delivery_timeout = &mut producer.options.retry.give_up_after;
         // The broker would reject a record that arrives after the transaction timeout.
-        *patience = self.timeout.min(*patience);
+        *delivery_timeout = self.timeout.min(*delivery_timeout);
         let manager = Arc::new(TransactionManager {
-            producer: producer.start(Some(Arc::clone(&scope))),
-            scope,
+            producer: producer.start(Some(Arc::clone(&state))),
+            state,
             coordinator,
-            begun: Mutex::new(0),
+            transaction_number: Mutex::new(0),
         });
         Ok(TransactionalProducer { manager })
     }
@@ -108,10 +108,10 @@ pub struct TransactionalProducer {
 #[derive(Debug)]
 struct TransactionManager {
     producer: Producer,
-    scope: Arc<Scope>,
-    coordinator: Coordinator,
+    state: Arc<TransactionState>,
+    coordinator: CoordinatorClient,
     /// The number of the latest transaction. Locked while a dropped one is aborted.
-    begun: Mutex<u64>,
+    transaction_number: Mutex<u64>,
 }
 
 impl TransactionalProducer {
@@ -124,79 +124,81 @@ impl TransactionalProducer {
     /// Fails if the previous transaction cannot be ended. [`TransactionError::Fenced`] and an
     /// [expired id](TransactionError::is_id_expired) are fatal for this producer.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
-        let mut begun = self.manager.begun.lock().await;
+        let mut transaction_number = self.manager.transaction_number.lock().await;
         self.manager.abort().await?;
-        *begun += 1;
+        *transaction_number += 1;
         Ok(Transaction {
             manager: &self.manager,
             guard: AbortOnDrop {
                 manager: Some(Arc::clone(&self.manager)),
-                number: *begun,
+                number: *transaction_number,
             },
         })
     }
 
     pub(crate) async fn abort(&self) -> Result<(), TransactionError> {
-        let _exclusive = self.manager.begun.lock().await;
+        let _exclusive = self.manager.transaction_number.lock().await;
         self.manager.abort().await
     }
 }
 
 impl TransactionManager {
     async fn abort(&self) -> Result<(), TransactionError> {
-        if !self.scope.is_open() {
+        if !self.state.is_open() {
             return Ok(());
         }
         // Records that are still buffered need not be sent.
-        self.scope.fail(&DeliveryError::Aborted);
+        self.state.fail(&DeliveryError::Aborted);
         self.producer.flush().await;
         let next = match self.end(false).await {
             // The transaction has already ended: it timed out, or the response to EndTxn was lost.
             // If another producer has taken over the transactional ID, InitProducerId fails too.
-            Err(TransactionError::Fenced { .. }) => self.begin_anew().await?,
+            Err(TransactionError::Fenced { .. }) => self.reinitialize().await?,
             Err(error) if error.kafka_code() == Some(ErrorCode::InvalidTxnState) => {
-                self.begin_anew().await?
+                self.reinitialize().await?
             }
             ended => ended?,
         };
-        self.scope.renew(next);
+        self.state.renew(next);
         Ok(())
     }
 
     async fn commit(&self) -> Result<(), TransactionError> {
-        if !self.producer.settle().await {
-            self.scope.fail(&DeliveryError::Closed);
+        if !self.producer.try_flush().await {
+            self.state.fail(&DeliveryError::Closed);
         }
-        if let Some(error) = self.scope.failed() {
+        if let Some(error) = self.state.error() {
             if let Err(error) = self.abort().await {
                 tracing::debug!(target: LOG_TARGET, %error, "the next transaction will abort this one");
             }
             return Err(TransactionError::Aborted(error));
         }
-        if self.scope.is_open() {
-            self.scope.renew(self.end(true).await?);
+        if self.state.is_open() {
+            self.state.renew(self.end(true).await?);
         }
         Ok(())
     }
 
-    async fn end(&self, commits: bool) -> Result<Identity, TransactionError> {
-        let (coordinator, identity) = (&self.coordinator, self.scope.identity());
-        let doubt = OnceLock::new();
-        let end = || coordinator.end(identity, commits, &doubt);
+    async fn end(&self, commits: bool) -> Result<ProducerIdAndEpoch, TransactionError> {
+        let (coordinator, identity) = (&self.coordinator, self.state.producer());
+        let uncertain = OnceLock::new();
+        let end = || coordinator.end(identity, commits, &uncertain);
         let ended = coordinator.cluster.retrying(end).await;
-        ended.map_err(|error| match doubt.into_inner() {
+        ended.map_err(|error| match uncertain.into_inner() {
             // That attempt may have committed the transaction, whatever the later attempts
             // returned.
-            Some(doubt) if commits => {
+            Some(uncertain) if commits => {
                 tracing::debug!(target: LOG_TARGET, %error, "result of retrying a commit whose outcome was unknown");
-                doubt
+                uncertain
             }
             _ => error,
         })
     }
 
-    async fn begin_anew(&self) -> Result<Identity, TransactionError> {
-        self.coordinator.begin(Some(self.scope.identity())).await
+    async fn reinitialize(&self) -> Result<ProducerIdAndEpoch, TransactionError> {
+        self.coordinator
+            .init_producer_id(Some(self.state.producer()))
+            .await
     }
 }
 
@@ -223,14 +225,14 @@ impl Drop for AbortOnDrop {
         let open = self
             .manager
             .take()
-            .filter(|manager| manager.scope.is_open());
+            .filter(|manager| manager.state.is_open());
         let (Some(manager), Ok(runtime)) = (open, Handle::try_current()) else {
             return;
         };
         let number = self.number;
         runtime.spawn(async move {
-            let begun = manager.begun.lock().await;
-            if *begun == number
+            let transaction_number = manager.transaction_number.lock().await;
+            if *transaction_number == number
                 && let Err(error) = manager.abort().await
             {
                 tracing::debug!(target: LOG_TARGET, %error, "the next transaction will abort the dropped one");
@@ -250,7 +252,7 @@ impl Transaction<'_> {
     /// See [`Producer::send`]. The other records can still be committed.
     pub async fn send(&self, topic: &str, record: Record) -> Result<Delivery, SendError> {
         let delivery = self.manager.producer.send(topic, record).await?;
-        self.manager.scope.open();
+        self.manager.state.open();
         Ok(delivery)
     }
 
@@ -266,12 +268,14 @@ impl Transaction<'_> {
         if !consumer.has_offsets() {
             return Ok(());
         }
-        let scope = &self.manager.scope;
-        let doubt = Doubt(Some(scope));
-        scope.open();
-        let Identity { id, epoch } = scope.identity();
-        consumer.commit_within(&scope.id, (id, epoch)).await?;
-        doubt.clear();
+        let state = &self.manager.state;
+        let guard = FailOnDrop(Some(state));
+        state.open();
+        let ProducerIdAndEpoch { id, epoch } = state.producer();
+        consumer
+            .commit_in_transaction(&state.id, (id, epoch))
+            .await?;
+        guard.disarm();
         Ok(())
     }
 
@@ -307,60 +311,71 @@ impl Transaction<'_> {
 
 /// Fails the transaction when dropped. Without a response, it is unknown whether the offsets belong
 /// to the transaction, so it must not be committed.
-struct Doubt<'a>(Option<&'a Scope>);
+struct FailOnDrop<'a>(Option<&'a TransactionState>);
 
-impl Doubt<'_> {
-    fn clear(mut self) {
+impl FailOnDrop<'_> {
+    fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Doubt<'_> {
+impl Drop for FailOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(scope) = self.0 {
-            scope.fail(&DeliveryError::NoOffsets);
+        if let Some(state) = self.0 {
+            state.fail(&DeliveryError::NoOffsets);
         }
     }
 }
 
 /// Sends requests to the coordinator of a transactional ID.
 #[derive(Clone, Debug)]
-struct Coordinator {
+struct CoordinatorClient {
     cluster: Arc<Cluster>,
     id: Arc<str>,
     timeout: Duration,
 }
 
-impl Coordinator {
+impl CoordinatorClient {
     /// Gets the producer ID and epoch for the next transaction. Without `known`, this fences all
     /// other producers with the same transactional ID.
-    async fn begin(&self, known: Option<Identity>) -> Result<Identity, TransactionError> {
-        self.cluster.retrying(|| self.begin_once(known)).await
+    async fn init_producer_id(
+        &self,
+        known: Option<ProducerIdAndEpoch>,
+    ) -> Result<ProducerIdAndEpoch, TransactionError> {
+        self.cluster
+            .retrying(|| self.init_producer_id_once(known))
+            .await
     }
 
-    async fn begin_once(&self, known: Option<Identity>) -> Result<Identity, TransactionError> {
+    async fn init_producer_id_once(
+        &self,
+        known: Option<ProducerIdAndEpoch>,
+    ) -> Result<ProducerIdAndEpoch, TransactionError> {
         let timeout = self.cluster.settings.request_timeout;
         let any = self.cluster.any_connection().await?;
-        if any.feature(FEATURE.0, timeout).await? < FEATURE.1 {
+        if any.finalized_feature_level(FEATURE.0, timeout).await? < FEATURE.1 {
             // A cluster that has just started has no coordinator yet, and returns a retriable
             // error.
-            return match self.cluster.coordinator_of_transactions(&self.id).await {
+            return match self.cluster.transaction_coordinator(&self.id).await {
                 Err(error) if error.is_retriable() => Err(error.into()),
                 _ => Err(TransactionError::Unsupported),
             };
         }
-        let Identity { id, epoch } = known.unwrap_or(Identity { id: -1, epoch: -1 });
+        let ProducerIdAndEpoch { id, epoch } =
+            known.unwrap_or(ProducerIdAndEpoch { id: -1, epoch: -1 });
         let request = message!(InitProducerIdRequest {
             transactional_id: Some((&*self.id).into()),
             transaction_timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX),
             producer_id: id,
             producer_epoch: epoch,
         });
-        let addr = self.cluster.coordinator_of_transactions(&self.id).await?;
+        let addr = self.cluster.transaction_coordinator(&self.id).await?;
         let connection = self.cluster.connection_to(&addr, Purpose::General).await?;
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
         self.check(response.error_code)?;
-        Ok(Identity {
+        Ok(ProducerIdAndEpoch {
             id: response.producer_id,
             epoch: response.producer_epoch,
         })
@@ -370,31 +385,33 @@ impl Coordinator {
     /// `uncertain` the first error despite which the transaction may have ended.
     async fn end(
         &self,
-        now: Identity,
+        current: ProducerIdAndEpoch,
         committed: bool,
-        doubt: &OnceLock<TransactionError>,
-    ) -> Result<Identity, TransactionError> {
+        uncertain: &OnceLock<TransactionError>,
+    ) -> Result<ProducerIdAndEpoch, TransactionError> {
         let request = message!(EndTxnRequest {
             transactional_id: (&*self.id).into(),
-            producer_id: now.id,
-            producer_epoch: now.epoch,
+            producer_id: current.id,
+            producer_epoch: current.epoch,
             committed,
         });
-        let addr = self.cluster.coordinator_of_transactions(&self.id).await?;
+        let addr = self.cluster.transaction_coordinator(&self.id).await?;
         let connection = self.cluster.connection_to(&addr, Purpose::General).await?;
         let timeout = self.cluster.settings.request_timeout;
-        let sent = connection.start(&request, cap::NEWEST, timeout).await?;
-        let answer = sent.wait().await.map_err(TransactionError::from);
-        let ended = answer.and_then(|response| {
+        let sent = connection
+            .start(&request, max_version::NEWEST, timeout)
+            .await?;
+        let result = sent.wait().await.map_err(TransactionError::from);
+        let ended = result.and_then(|response| {
             self.check(response.error_code)?;
-            Ok(Identity {
+            Ok(ProducerIdAndEpoch {
                 id: response.producer_id,
                 epoch: response.producer_epoch,
             })
         });
         ended.inspect_err(|error| {
             if error.is_uncertain() {
-                doubt.get_or_init(|| error.clone());
+                uncertain.get_or_init(|| error.clone());
             }
         })
     }

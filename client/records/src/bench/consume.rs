@@ -16,7 +16,7 @@ use logctl_common::output::count;
 use logctl_common::signals::Signals;
 use logd_client_core::{ConsumedRecord, Consumer, OffsetAt, StartAt};
 
-use super::report::{Latency, Report, histogram, rate};
+use super::report::{BenchReport, Latency, histogram, rate};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -46,7 +46,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let all = topic.partitions.iter();
     let all: Vec<(String, i32)> = all.map(|p| (topic.name.clone(), p.index)).collect();
     let offsets = async |at| -> Result<Offsets, Failure> {
-        let found = admin.offsets(&all, at).await?.into_iter();
+        let found = admin.list_offsets(&all, at).await?.into_iter();
         Ok(found
             .map(|at| (at.partition, at.offset.unwrap_or(0)))
             .collect())
@@ -64,20 +64,20 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     for (partition, start) in &starts {
         consumer.assign(&topic.name, *partition, StartAt::Offset(*start));
     }
-    let there: i64 = ends.values().sum::<i64>() - starts.values().sum::<i64>();
-    let there = u64::try_from(there).unwrap_or(0);
-    let wanted = options.records.unwrap_or(u64::MAX);
-    let bar = super::progress(context.out, Some(wanted.min(there)));
-    let mut read = Read::new(bar)?;
+    let available: i64 = ends.values().sum::<i64>() - starts.values().sum::<i64>();
+    let available = u64::try_from(available).unwrap_or(0);
+    let records_max = options.records.unwrap_or(u64::MAX);
+    let bar = super::progress(context.out, Some(records_max.min(available)));
+    let mut read = ConsumeStats::new(bar)?;
     let mut signals = Signals::listen();
     let begin = Instant::now();
     let ended = tokio::select! {
-        ended = read.all(&mut consumer, &topic.name, &ends, wanted) => ended.map(|()| Exit::Done),
+        ended = read.consume_all(&mut consumer, &topic.name, &ends, records_max) => ended.map(|()| Exit::Done),
         exit = signals.next() => Ok(exit),
     };
     let seconds = begin.elapsed().as_secs_f64();
     read.bar.finish_and_clear();
-    context.out.show(&Report {
+    context.out.show(&BenchReport {
         bench: "consume",
         partitions: topic.partitions.len(),
         acks: None,
@@ -91,48 +91,51 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         seconds,
         records_per_second: rate(read.records, seconds),
         bytes_per_second: rate(read.bytes, seconds),
-        latency: Latency::of(&read.waits, "wait", false),
+        latency: Latency::from_histogram(&read.wait_times, "wait", false),
         loopback,
         disk: None,
         topic: topic.name,
     })?;
-    if options.records.is_some_and(|wanted| wanted > there) {
+    if options
+        .records
+        .is_some_and(|records_max| records_max > available)
+    {
         context.out.note(&format!(
             "the topic held no more than {}",
-            count(there, "record")
+            count(available, "record")
         ));
     }
     ended
 }
 
-struct Read {
+struct ConsumeStats {
     records: u64,
     bytes: u64,
-    waits: Histogram<u64>,
+    wait_times: Histogram<u64>,
     bar: ProgressBar,
 }
 
 /// How often to check whether everything is read, while nothing arrives.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Read {
-    fn new(bar: ProgressBar) -> Result<Read, Failure> {
-        Ok(Read {
+impl ConsumeStats {
+    fn new(bar: ProgressBar) -> Result<ConsumeStats, Failure> {
+        Ok(ConsumeStats {
             records: 0,
             bytes: 0,
-            waits: histogram()?,
+            wait_times: histogram()?,
             bar,
         })
     }
 
-    async fn all(
+    async fn consume_all(
         &mut self,
         consumer: &mut Consumer,
         topic: &str,
         ends: &Offsets,
-        wanted: u64,
+        records_max: u64,
     ) -> Result<(), Failure> {
-        let is_behind = |consumer: &Consumer| {
+        let has_reached_end = |consumer: &Consumer| {
             let mut ends = ends.iter();
             ends.all(|(index, end)| {
                 consumer
@@ -140,13 +143,13 @@ impl Read {
                     .is_some_and(|at| at >= *end)
             })
         };
-        while self.records < wanted && !is_behind(consumer) {
-            let left = usize::try_from(wanted - self.records).unwrap_or(usize::MAX);
-            let asked = Instant::now();
-            let next = tokio::time::timeout(LOOK_INTERVAL, consumer.next_batch_of(left));
+        while self.records < records_max && !has_reached_end(consumer) {
+            let left = usize::try_from(records_max - self.records).unwrap_or(usize::MAX);
+            let requested_at = Instant::now();
+            let next = tokio::time::timeout(POLL_INTERVAL, consumer.next_batch_of(left));
             if let Ok(records) = next.await {
-                let us = u64::try_from(asked.elapsed().as_micros()).unwrap_or(u64::MAX);
-                self.waits.saturating_record(us.max(1));
+                let us = u64::try_from(requested_at.elapsed().as_micros()).unwrap_or(u64::MAX);
+                self.wait_times.saturating_record(us.max(1));
                 self.count(&records?);
             }
         }

@@ -8,16 +8,16 @@ use logd_storage::{DiskSpeed, disk_speed};
 use serde::Serialize;
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Disk {
-    synced: Vec<Synced>,
-    paced: Paced,
+pub struct DiskReport {
+    synced: Vec<SyncedWrites>,
+    paced: PacedWrites,
     #[serde(skip)]
     shown: String,
 }
 
 /// The throughput of unthrottled writes, each of which is synced before its writer continues.
 #[derive(Clone, Debug, Serialize)]
-struct Synced {
+struct SyncedWrites {
     write_bytes: usize,
     at_once: usize,
     bytes_per_second: f64,
@@ -25,7 +25,7 @@ struct Synced {
 
 /// The latency of writes at a fixed rate, measured from when each was due.
 #[derive(Clone, Debug, Serialize)]
-struct Paced {
+struct PacedWrites {
     write_bytes: usize,
     per_second: u32,
     p50_us: u64,
@@ -33,7 +33,7 @@ struct Paced {
     max_us: u64,
 }
 
-impl Disk {
+impl DiskReport {
     /// Takes ten seconds or so.
     pub async fn measure(dir: PathBuf) -> Result<Self, Failure> {
         let measured = tokio::task::spawn_blocking(move || disk_speed(&dir)).await;
@@ -41,21 +41,21 @@ impl Disk {
             .map_err(|error| error.to_string())
             .and_then(|speed| speed.map_err(|error| error.to_string()));
         speed
-            .map(|speed| Self::of(&speed))
+            .map(|speed| Self::from_speed(&speed))
             .map_err(|why| Failure::new(Exit::Failed, why))
     }
 
-    fn of(speed: &DiskSpeed) -> Self {
+    fn from_speed(speed: &DiskSpeed) -> Self {
         let us = |d: Duration| u64::try_from(d.as_micros()).unwrap_or(u64::MAX);
         Self {
             synced: (speed.synced.iter())
-                .map(|writes| Synced {
+                .map(|writes| SyncedWrites {
                     write_bytes: writes.bytes,
                     at_once: writes.depth,
                     bytes_per_second: writes.bytes_per_second,
                 })
                 .collect(),
-            paced: Paced {
+            paced: PacedWrites {
                 write_bytes: speed.paced.bytes,
                 per_second: speed.paced.per_second,
                 p50_us: us(speed.paced.median),
@@ -67,7 +67,7 @@ impl Disk {
     }
 
     /// The results as human-readable text.
-    pub fn shown(&self) -> String {
+    pub fn text(&self) -> String {
         self.shown.clone()
     }
 }

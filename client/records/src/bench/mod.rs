@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 use logd_client_core::Client;
 
 /// A broker that does not answer must not delay the benchmark for long.
@@ -42,7 +42,7 @@ pub(crate) async fn run(context: &Context, action: Action) -> Result<Exit, Failu
 }
 
 /// Warns if this program or a broker is a debug build. A broker that hides its configs is not reported.
-async fn warn_of_debug_builds(out: Out, client: &Client) -> Result<(), Failure> {
+async fn warn_of_debug_builds(out: OutputWriter, client: &Client) -> Result<(), Failure> {
     const ADVICE: &str = "not for measuring speed; use `cargo build --release`";
     if cfg!(debug_assertions) {
         out.warn(&format!("logctl is a debug build, {ADVICE}"));
@@ -50,7 +50,7 @@ async fn warn_of_debug_builds(out: Out, client: &Client) -> Result<(), Failure> 
     let admin = client.admin();
     let brokers = admin.describe_cluster().await?.brokers;
     let configs = brokers.iter().map(|broker| {
-        let config = admin.broker_setting(broker.id, "logd.debug.build");
+        let config = admin.describe_broker_config(broker.id, "logd.debug.build");
         tokio::time::timeout(DESCRIBE_TIMEOUT, config)
     });
     for (broker, config) in brokers.iter().zip(join_all(configs).await) {
@@ -77,8 +77,8 @@ fn is_local(addr: &str) -> bool {
 }
 
 /// A progress bar on stderr, which is hidden unless a user is watching.
-fn progress(out: Out, total: Option<u64>) -> ProgressBar {
-    let target = match out.is_watched() {
+fn progress(out: OutputWriter, total: Option<u64>) -> ProgressBar {
+    let target = match out.shows_progress() {
         true => ProgressDrawTarget::stderr(),
         false => ProgressDrawTarget::hidden(),
     };

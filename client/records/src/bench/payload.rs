@@ -12,11 +12,11 @@ const PAYLOADS_MIN: u64 = 16;
 /// Values to send in turn.
 pub fn pool(size: u64) -> Vec<Bytes> {
     let count = (POOL_BYTES / size.max(1)).clamp(PAYLOADS_MIN, PAYLOADS);
-    (1..=count).map(|seed| one(seed, size)).collect()
+    (1..=count).map(|seed| generate(seed, size)).collect()
 }
 
 /// Letters that differ from record to record, from a generator that gives the same ones in every run.
-pub fn one(seed: u64, size: u64) -> Bytes {
+pub fn generate(seed: u64, size: u64) -> Bytes {
     const LETTERS: &[u8; 16] = b"abcdefghijklmnop";
     let mut state = (seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let length = usize::try_from(size).unwrap_or(usize::MAX);
@@ -38,11 +38,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn payloads_have_the_size_asked_for_and_differ() {
-        let (first, second) = (one(1, 100), one(2, 100));
+    fn payloads_have_the_requested_size_and_differ() {
+        let (first, second) = (generate(1, 100), generate(2, 100));
         assert_eq!((first.len(), second.len()), (100, 100));
         assert_ne!(first, second);
-        assert_eq!(first, one(1, 100));
+        assert_eq!(first, generate(1, 100));
     }
 
     #[test]

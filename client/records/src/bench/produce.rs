@@ -24,9 +24,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::disk::Disk;
+use super::disk::DiskReport;
 use super::payload;
-use super::report::{Latency, Report, histogram, rate};
+use super::report::{BenchReport, Latency, histogram, rate};
 
 /// The library's default batch size, so that batches here are like those of other programs.
 const BATCH_BYTES: usize = 128 << 10;
@@ -108,10 +108,10 @@ impl Pace {
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let disk = match options.disk.clone() {
-        Some(dir) => Some(Disk::measure(dir).await?),
+        Some(dir) => Some(DiskReport::measure(dir).await?),
         None => None,
     };
-    let client = context.connect_to_store().await?;
+    let client = context.connect_for_produce().await?;
     let topic = prepare(&client.admin(), &options).await?;
     super::warn_of_debug_builds(context.out, &client).await?;
     let loopback = super::is_loopback(&client).await?;
@@ -119,31 +119,31 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     warm_up(&producer, &topic, &options).await?;
     let bar = super::progress(context.out, options.records);
     let given_up = watch::Sender::new(false);
-    let (collectors, outlets) = collectors(&topic, &bar, &given_up)?;
+    let (collectors, delivery_senders) = collectors(&topic, &bar, &given_up)?;
     let begin = Instant::now();
-    let mut sender = Sender {
+    let mut sender = LoadGenerator {
         producer: &producer,
         topic: &topic,
         options: &options,
-        outlets,
+        delivery_senders,
         sent: 0,
     };
     let mut signals = Signals::listen();
     let ended = tokio::select! {
-        sent = sender.all(begin) => sent.map(|()| Exit::Done),
+        sent = sender.send_all(begin) => sent.map(|()| Exit::Done),
         exit = signals.next() => Ok(exit),
     };
     drop(sender);
-    let patience = patience(context.store_policy().give_up_after, &ended);
+    let close_timeout = flush_timeout(context.delivery_retry_policy().give_up_after, &ended);
     tokio::select! {
-        closed = tokio::time::timeout(patience, producer.close()) => {
+        closed = tokio::time::timeout(close_timeout, producer.close()) => {
             given_up.send_replace(closed.is_err());
         }
         exit = signals.next() => return Ok(exit),
     }
     let measured = gather(collectors, begin).await?;
     bar.finish_and_clear();
-    let report = Report {
+    let report = BenchReport {
         disk,
         ..report(&options, &topic, &measured, loopback)
     };
@@ -163,7 +163,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
 
 /// How long to wait for outstanding records. After an interrupt or a failure it is slightly
 /// shorter, so that the report still appears within the time limit.
-fn patience(limit: Duration, ended: &Result<Exit, Failure>) -> Duration {
+fn flush_timeout(limit: Duration, ended: &Result<Exit, Failure>) -> Duration {
     match ended {
         Ok(Exit::Done) => limit,
         _ => limit.mul_f64(0.9),
@@ -193,7 +193,7 @@ async fn prepare(admin: &Admin, options: &Options) -> Result<TopicInfo, Failure>
             "Topic {:?} exists, and its consumers would get random records.\n",
             topic.name
         );
-        if !confirm::agreed(&warning, "Write to it?")? {
+        if !confirm::prompt(&warning, "Write to it?")? {
             return Err(Failure::new(Exit::Failed, "nothing was written")
                 .hint("name a new topic, with --partitions N"));
         }
@@ -207,14 +207,15 @@ fn producer(context: &Context, client: &Client, options: &Options) -> Producer {
         .batch_bytes(BATCH_BYTES)
         .linger(Duration::from_millis(options.linger_ms))
         .compression(options.compression.into())
-        .retry(context.store_policy())
+        .retry(context.delivery_retry_policy())
         .build()
 }
 
 /// One record per partition, which connects to its leader; not counted.
 async fn warm_up(producer: &Producer, topic: &TopicInfo, options: &Options) -> Result<(), Failure> {
-    for place in &topic.partitions {
-        let record = Record::value(payload::one(0, options.size)).partition(place.index);
+    for partition_info in &topic.partitions {
+        let record =
+            Record::value(payload::generate(0, options.size)).partition(partition_info.index);
         let delivery = producer.send(&topic.name, record).await?;
         let stored = delivery.await;
         stored.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
@@ -222,16 +223,16 @@ async fn warm_up(producer: &Producer, topic: &TopicInfo, options: &Options) -> R
     Ok(())
 }
 
-struct Sender<'a> {
+struct LoadGenerator<'a> {
     producer: &'a Producer,
     topic: &'a TopicInfo,
     options: &'a Options,
-    outlets: Vec<mpsc::Sender<(Instant, Delivery)>>,
+    delivery_senders: Vec<mpsc::Sender<(Instant, Delivery)>>,
     sent: u64,
 }
 
-impl Sender<'_> {
-    async fn all(&mut self, begin: Instant) -> Result<(), Failure> {
+impl LoadGenerator<'_> {
+    async fn send_all(&mut self, begin: Instant) -> Result<(), Failure> {
         let payloads = payload::pool(self.options.size);
         let duration = match (self.options.duration, self.options.records) {
             (Some(duration), _) => duration,
@@ -249,50 +250,52 @@ impl Sender<'_> {
             if self.sent >= records || intended.duration_since(begin) >= duration {
                 return Ok(());
             }
-            self.one(payload.clone(), intended).await?;
+            self.send_one(payload.clone(), intended).await?;
         }
         Ok(())
     }
 
-    async fn one(&mut self, payload: Bytes, intended: Instant) -> Result<(), Failure> {
+    async fn send_one(&mut self, payload: Bytes, intended: Instant) -> Result<(), Failure> {
         // Like the sticky partitioner: one batch's worth to a partition, then on to the next.
         let per_batch = (BATCH_BYTES / payload.len().max(1)).max(1) as u64;
-        let turn = (self.sent / per_batch) as usize % self.outlets.len().max(1);
-        let (Some(place), Some(outlet)) = (self.topic.partitions.get(turn), self.outlets.get(turn))
-        else {
+        let index = (self.sent / per_batch) as usize % self.delivery_senders.len().max(1);
+        let (Some(partition_info), Some(delivery_sender)) = (
+            self.topic.partitions.get(index),
+            self.delivery_senders.get(index),
+        ) else {
             return Err(Failure::not_found("the topic has no partitions"));
         };
-        let record = Record::value(payload).partition(place.index);
+        let record = Record::value(payload).partition(partition_info.index);
         let delivery = self.producer.send(&self.topic.name, record).await?;
         self.sent += 1;
         // Cannot fail: the collector lives as long as this sender.
-        outlet.send((intended, delivery)).await.ok();
+        delivery_sender.send((intended, delivery)).await.ok();
         Ok(())
     }
 }
 
-type Outlets = Vec<mpsc::Sender<(Instant, Delivery)>>;
+type DeliverySenders = Vec<mpsc::Sender<(Instant, Delivery)>>;
 
 fn collectors(
     topic: &TopicInfo,
     bar: &ProgressBar,
     given_up: &watch::Sender<bool>,
-) -> Result<(Vec<JoinHandle<Measured>>, Outlets), Failure> {
+) -> Result<(Vec<JoinHandle<Measurements>>, DeliverySenders), Failure> {
     let mut collectors = Vec::new();
-    let mut outlets = Vec::new();
+    let mut delivery_senders = Vec::new();
     for _ in &topic.partitions {
-        let (outlet, deliveries) = mpsc::channel(DELIVERIES_MAX);
-        let measured = Measured::new()?;
+        let (delivery_sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
+        let measured = Measurements::new()?;
         let collecting = measured.collect(deliveries, bar.clone(), given_up.subscribe());
         collectors.push(tokio::spawn(collecting));
-        outlets.push(outlet);
+        delivery_senders.push(delivery_sender);
     }
-    Ok((collectors, outlets))
+    Ok((collectors, delivery_senders))
 }
 
 /// The counts and latencies of acknowledged records.
 #[derive(Debug)]
-struct Measured {
+struct Measurements {
     latencies: Histogram<u64>,
     stored: u64,
     failed: u64,
@@ -301,9 +304,9 @@ struct Measured {
     seconds: f64,
 }
 
-impl Measured {
-    fn new() -> Result<Measured, Failure> {
-        Ok(Measured {
+impl Measurements {
+    fn new() -> Result<Measurements, Failure> {
+        Ok(Measurements {
             latencies: histogram()?,
             stored: 0,
             failed: 0,
@@ -318,7 +321,7 @@ impl Measured {
         mut deliveries: mpsc::Receiver<(Instant, Delivery)>,
         bar: ProgressBar,
         mut given_up: watch::Receiver<bool>,
-    ) -> Measured {
+    ) -> Measurements {
         while let Some((intended, delivery)) = deliveries.recv().await {
             let stored = tokio::select! {
                 biased;
@@ -349,19 +352,20 @@ impl Measured {
 
 /// Merges the results of all partitions. The measured time ends with the last acknowledgement.
 async fn gather(
-    collectors: Vec<JoinHandle<Measured>>,
+    collectors: Vec<JoinHandle<Measurements>>,
     begin: Instant,
-) -> Result<Measured, Failure> {
-    let mut all = Measured::new()?;
+) -> Result<Measurements, Failure> {
+    let mut all = Measurements::new()?;
     for collector in collectors {
-        let one = collector.await;
-        let one = one.map_err(|error| Failure::new(Exit::Failed, format!("collector: {error}")))?;
+        let partial = collector.await;
+        let partial =
+            partial.map_err(|error| Failure::new(Exit::Failed, format!("collector: {error}")))?;
         // Same bounds, so adding cannot fail.
-        all.latencies.add(&one.latencies).ok();
-        all.stored += one.stored;
-        all.failed += one.failed;
-        all.reason = all.reason.or(one.reason);
-        all.last = all.last.max(one.last);
+        all.latencies.add(&partial.latencies).ok();
+        all.stored += partial.stored;
+        all.failed += partial.failed;
+        all.reason = all.reason.or(partial.reason);
+        all.last = all.last.max(partial.last);
     }
     let seconds = all
         .last
@@ -370,13 +374,18 @@ async fn gather(
     Ok(all)
 }
 
-fn report(options: &Options, topic: &TopicInfo, measured: &Measured, loopback: bool) -> Report {
+fn report(
+    options: &Options,
+    topic: &TopicInfo,
+    measured: &Measurements,
+    loopback: bool,
+) -> BenchReport {
     let bytes = measured.stored * options.size;
     let (target_rate, from) = match options.rate {
         Pace::Max => (None, "send"),
         Pace::PerSecond(rate) => (Some(rate), "intended_send"),
     };
-    Report {
+    BenchReport {
         bench: "produce",
         topic: topic.name.clone(),
         partitions: topic.partitions.len(),
@@ -391,7 +400,7 @@ fn report(options: &Options, topic: &TopicInfo, measured: &Measured, loopback: b
         seconds: measured.seconds,
         records_per_second: rate(measured.stored, measured.seconds),
         bytes_per_second: rate(bytes, measured.seconds),
-        latency: Latency::of(&measured.latencies, from, target_rate.is_some()),
+        latency: Latency::from_histogram(&measured.latencies, from, target_rate.is_some()),
         loopback,
         disk: None,
     }
@@ -401,7 +410,7 @@ fn report(options: &Options, topic: &TopicInfo, measured: &Measured, loopback: b
 mod tests {
     use super::*;
     #[test]
-    fn the_schedule_does_not_depend_on_answers() {
+    fn the_schedule_does_not_depend_on_acknowledgements() {
         let begin = Instant::now();
         let pace = pace("100").unwrap();
         let due = |n| {

@@ -2,10 +2,10 @@
 
 use hdrhistogram::Histogram;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use serde::Serialize;
 
-use super::disk::Disk;
+use super::disk::DiskReport;
 
 /// Latencies beyond a minute are counted as a minute.
 const LATENCY_MAX_US: u64 = 60_000_000;
@@ -35,7 +35,11 @@ pub struct Latency {
 
 impl Latency {
     /// `None` if nothing was counted.
-    pub fn of(histogram: &Histogram<u64>, from: &'static str, comparable: bool) -> Option<Latency> {
+    pub fn from_histogram(
+        histogram: &Histogram<u64>,
+        from: &'static str,
+        comparable: bool,
+    ) -> Option<Latency> {
         (!histogram.is_empty()).then(|| Latency {
             from,
             comparable,
@@ -50,7 +54,7 @@ impl Latency {
 
 /// The results of one run.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct BenchReport {
     /// `produce` or `consume`.
     pub bench: &'static str,
     pub topic: String,
@@ -74,7 +78,7 @@ pub struct Report {
     pub loopback: bool,
     /// Present with `--disk`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub disk: Option<Disk>,
+    pub disk: Option<DiskReport>,
 }
 
 /// Amount per second; 0 if no time has passed.
@@ -86,7 +90,7 @@ pub fn rate(amount: u64, seconds: f64) -> f64 {
     }
 }
 
-impl Report {
+impl BenchReport {
     /// The conditions in words, one remark per line.
     fn conditions(&self) -> Vec<String> {
         let mut settings = vec![
@@ -112,12 +116,12 @@ impl Report {
         if self.loopback {
             conditions.push("loopback: client and brokers share this machine's CPUs".to_owned());
         }
-        conditions.extend(self.disk.as_ref().map(Disk::shown));
+        conditions.extend(self.disk.as_ref().map(DiskReport::text));
         conditions
     }
 }
 
-impl Shown for Report {
+impl Printable for BenchReport {
     fn table(&self) -> String {
         let headers = [
             ">RECORDS",
@@ -131,7 +135,7 @@ impl Shown for Report {
             ">P99.9 MS",
             ">MAX MS",
         ];
-        let of = |pick: fn(&Latency) -> u64| {
+        let cell = |pick: fn(&Latency) -> u64| {
             let us = self.latency.as_ref().map(pick);
             or_dash(us.map(|us| format!("{:.3}", us as f64 / 1e3)))
         };
@@ -142,11 +146,11 @@ impl Shown for Report {
             format!("{:.2}", self.seconds),
             format!("{:.0}", self.records_per_second),
             format!("{:.2}", self.bytes_per_second / 1e6),
-            of(|latency| latency.p50_us),
-            of(|latency| latency.p95_us),
-            of(|latency| latency.p99_us),
-            of(|latency| latency.p99_9_us),
-            of(|latency| latency.max_us),
+            cell(|latency| latency.p50_us),
+            cell(|latency| latency.p95_us),
+            cell(|latency| latency.p99_us),
+            cell(|latency| latency.p99_9_us),
+            cell(|latency| latency.max_us),
         ]);
         let conditions = self.conditions().join("\n");
         format!("{conditions}\n\n{}", table.render())
@@ -158,12 +162,12 @@ mod tests {
     use super::*;
     use logctl_common::output::json;
 
-    fn report() -> Report {
+    fn report() -> BenchReport {
         let mut latencies = histogram().unwrap();
         for us in 1..=1000 {
             latencies.record(us).unwrap();
         }
-        Report {
+        BenchReport {
             bench: "produce",
             topic: "t".into(),
             partitions: 2,
@@ -178,7 +182,7 @@ mod tests {
             seconds: 1.0,
             records_per_second: 1000.0,
             bytes_per_second: 100_000.0,
-            latency: Latency::of(&latencies, "intended_send", true),
+            latency: Latency::from_histogram(&latencies, "intended_send", true),
             loopback: true,
             disk: None,
         }
@@ -199,7 +203,7 @@ RECORDS  FAILED  SECONDS  RECORDS/S  MB/S  P50 MS  P95 MS  P99 MS  P99.9 MS  MAX
 
     #[test]
     fn without_a_schedule_latency_is_not_comparable_and_says_so() {
-        let report = Report {
+        let report = BenchReport {
             target_rate: None,
             ..report()
         };
@@ -212,9 +216,9 @@ RECORDS  FAILED  SECONDS  RECORDS/S  MB/S  P50 MS  P95 MS  P99 MS  P99.9 MS  MAX
 
     #[test]
     fn nothing_measured_is_absent_and_no_division_by_zero() {
-        assert!(Latency::of(&histogram().unwrap(), "send", false).is_none());
+        assert!(Latency::from_histogram(&histogram().unwrap(), "send", false).is_none());
         assert_eq!(rate(5, 0.0), 0.0);
-        let report = Report {
+        let report = BenchReport {
             latency: None,
             ..report()
         };

@@ -7,19 +7,19 @@ use logd_client_core::Admin;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::source::Key;
+use super::source::TopicPartition;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Refreshes metadata in a background task, so that a slow broker does not delay records. Dropping it stops the task.
 pub struct PartitionWatcher {
-    added: mpsc::Receiver<Vec<Key>>,
+    added: mpsc::Receiver<Vec<TopicPartition>>,
     _task: JoinSet<()>,
 }
 
 impl PartitionWatcher {
     /// Watches the topics of `known` for other partitions.
-    pub fn start(admin: Admin, known: &[Key]) -> PartitionWatcher {
+    pub fn start(admin: Admin, known: &[TopicPartition]) -> PartitionWatcher {
         let mut topics: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
         for (topic, partition) in known {
             topics.entry(topic.clone()).or_default().insert(*partition);
@@ -31,7 +31,7 @@ impl PartitionWatcher {
     }
 
     /// Partitions found since the last call. Does not wait.
-    pub fn take_added(&mut self) -> Vec<Key> {
+    pub fn take_added(&mut self) -> Vec<TopicPartition> {
         self.added.try_recv().unwrap_or_default()
     }
 }
@@ -39,7 +39,7 @@ impl PartitionWatcher {
 async fn watch(
     admin: Admin,
     mut topics: BTreeMap<String, BTreeSet<i32>>,
-    sender: mpsc::Sender<Vec<Key>>,
+    sender: mpsc::Sender<Vec<TopicPartition>>,
 ) {
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
@@ -50,7 +50,7 @@ async fn watch(
             };
             let online = info.partitions.iter().filter(|at| at.leader.is_some());
             let added = online.filter(|at| known.insert(at.index));
-            let added: Vec<Key> = added.map(|at| (topic.clone(), at.index)).collect();
+            let added: Vec<TopicPartition> = added.map(|at| (topic.clone(), at.index)).collect();
             if !added.is_empty() && sender.send(added).await.is_err() {
                 return;
             }

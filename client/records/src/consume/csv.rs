@@ -24,7 +24,7 @@ const COLUMNS: [&str; 7] = [
 
 /// A spreadsheet may evaluate a cell that begins with one of these. The apostrophe is included so
 /// that removing one is always correct.
-const GUARDED: &[u8] = b"=+-@\t\r\n'";
+const FORMULA_PREFIXES: &[u8] = b"=+-@\t\r\n'";
 
 /// Appends the names of the columns.
 pub fn write_columns(to: &mut Vec<u8>) -> io::Result<()> {
@@ -39,9 +39,9 @@ pub fn write(record: &ConsumedRecord, is_terminal: bool, to: &mut Vec<u8>) -> io
         true => {
             let mut shown = Vec::new();
             terminal::escape(bytes, &mut shown);
-            guarded(&shown)
+            escape_formula(&shown)
         }
-        false => guarded(bytes),
+        false => escape_formula(bytes),
     };
     let cells = [
         record.topic.as_bytes().to_vec(),
@@ -63,8 +63,11 @@ fn row(cells: [Vec<u8>; COLUMNS.len()], to: &mut Vec<u8>) -> io::Result<()> {
     writer.flush()
 }
 
-fn guarded(bytes: &[u8]) -> Vec<u8> {
-    match bytes.first().is_some_and(|first| GUARDED.contains(first)) {
+fn escape_formula(bytes: &[u8]) -> Vec<u8> {
+    match bytes
+        .first()
+        .is_some_and(|first| FORMULA_PREFIXES.contains(first))
+    {
         true => [b"'", bytes].concat(),
         false => bytes.to_vec(),
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use logctl_common::context::Context;
 use logctl_common::failure::Failure;
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 use logctl_common::registry::failure;
 use logd_client_core::ConsumedRecord;
 use logd_schemas::{Decoded, Decoder, Error, Format, Registry, Schema};
@@ -20,7 +20,7 @@ const NO_PREFIX: &str = "it does not start with a schema registry's prefix";
 
 /// The result of decoding a key or value.
 #[derive(Debug, Default)]
-pub enum Outcome {
+pub enum DecodeOutcome {
     #[default]
     Unchanged,
     /// It is unchanged, and its prefix names this schema.
@@ -35,25 +35,25 @@ pub enum Outcome {
 }
 
 #[derive(Debug, Default)]
-pub struct Outcomes {
-    pub key: Outcome,
-    pub value: Outcome,
+pub struct DecodeOutcomes {
+    pub key: DecodeOutcome,
+    pub value: DecodeOutcome,
 }
 
-pub struct Decoding {
+pub struct RecordDecoder {
     registry: Option<Registry>,
     key_file: Option<Decoder>,
     value_file: Option<Decoder>,
     failures: u64,
-    out: Out,
+    out: OutputWriter,
 }
 
-impl Decoding {
+impl RecordDecoder {
     /// `None` if the options name no schema.
     pub async fn new(
         context: &Context,
         options: &SchemaOptions,
-    ) -> Result<Option<Decoding>, Failure> {
+    ) -> Result<Option<RecordDecoder>, Failure> {
         let SchemaOptions {
             key_schema,
             value_schema,
@@ -61,7 +61,7 @@ impl Decoding {
             value_message,
             ..
         } = options;
-        let decoding = Decoding {
+        let decoding = RecordDecoder {
             registry: options.registry(context).await?,
             key_file: from_file("key", key_schema.as_deref(), key_message.as_deref())?,
             value_file: from_file("value", value_schema.as_deref(), value_message.as_deref())?,
@@ -73,23 +73,23 @@ impl Decoding {
     }
 
     /// Replaces the key and the value with their JSON. Fails only if the registry does.
-    pub async fn decode(&mut self, record: &mut ConsumedRecord) -> Result<Outcomes, Failure> {
+    pub async fn decode(&mut self, record: &mut ConsumedRecord) -> Result<DecodeOutcomes, Failure> {
         let key = match self.has_encoded_key(record).await {
             Ok(true) => {
                 let subject = format!("{}-key", record.topic);
-                self.part(self.key_file.as_ref(), &subject, &mut record.key)
+                self.decode_part(self.key_file.as_ref(), &subject, &mut record.key)
                     .await?
             }
             // Plain keys are common beside encoded values, so they need no explanation.
-            Ok(false) => Outcome::Unchanged,
-            Err(error) if error.concerns_one_schema() => Outcome::Failed(error.to_string()),
+            Ok(false) => DecodeOutcome::Unchanged,
+            Err(error) if error.concerns_one_schema() => DecodeOutcome::Failed(error.to_string()),
             Err(error) => return Err(failure(error)),
         };
         let subject = format!("{}-value", record.topic);
         let value = self
-            .part(self.value_file.as_ref(), &subject, &mut record.value)
+            .decode_part(self.value_file.as_ref(), &subject, &mut record.value)
             .await?;
-        let outcomes = Outcomes { key, value };
+        let outcomes = DecodeOutcomes { key, value };
         self.report(record, "key", &outcomes.key);
         self.report(record, "value", &outcomes.value);
         Ok(outcomes)
@@ -111,28 +111,28 @@ impl Decoding {
         }
     }
 
-    async fn part(
+    async fn decode_part(
         &self,
         file: Option<&Decoder>,
         subject: &str,
         part: &mut Option<Bytes>,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<DecodeOutcome, Failure> {
         let decoded = match (&part, file, &self.registry) {
             (Some(bytes), Some(decoder), _) => decoder.decode(bytes),
             (Some(bytes), None, Some(registry)) => with_registry(registry, subject, bytes).await?,
-            _ => return Ok(Outcome::Unchanged),
+            _ => return Ok(DecodeOutcome::Unchanged),
         };
-        Ok(decoded.map_or_else(Outcome::Failed, |decoded| {
+        Ok(decoded.map_or_else(DecodeOutcome::Failed, |decoded| {
             *part = Some(decoded.json.into());
-            Outcome::Decoded {
+            DecodeOutcome::Decoded {
                 format: decoded.format,
                 schema_id: decoded.schema_id,
             }
         }))
     }
 
-    fn report(&mut self, record: &ConsumedRecord, part: &str, outcome: &Outcome) {
-        let Outcome::Failed(reason) = outcome else {
+    fn report(&mut self, record: &ConsumedRecord, part: &str, outcome: &DecodeOutcome) {
+        let DecodeOutcome::Failed(reason) = outcome else {
             return;
         };
         self.failures += 1;

@@ -7,26 +7,26 @@ use logctl_common::failure::Failure;
 use logd_client_core::{Client, ConsumedRecord};
 use logd_client_tools::inspect::times;
 
-use super::last::{Counting, starts_of_last};
-use super::offset::Begin;
+use super::last::{ReadOptions, starts_of_last};
+use super::offset::OffsetSpec;
 use super::open_transactions::TransactionWait;
-use super::source::{self, Key, Source};
+use super::source::{self, RecordSource, TopicPartition};
 
 /// The options that determine where reading stops.
 #[derive(Clone, Copy, Debug)]
-pub struct Until {
-    pub at: Option<Begin>,
+pub struct StopCondition {
+    pub at: Option<OffsetSpec>,
     /// Stop no later than at the current end offsets.
     pub end: bool,
-    pub counting: Counting,
+    pub counting: ReadOptions,
     /// How long to wait for open transactions that began before a stop offset.
     pub transaction_timeout: Duration,
 }
 
 #[derive(Debug, Default)]
-pub struct Ends {
+pub struct StopOffsets {
     /// The offset after the last record to read. Complete once `is_known` is set.
-    at: BTreeMap<Key, i64>,
+    at: BTreeMap<TopicPartition, i64>,
     is_known: bool,
     /// The stop time. Once it has passed, the partitions' end offsets become the stop offsets.
     /// Timestamps need not be in order, so a newer record does not show that all later ones are
@@ -38,23 +38,23 @@ pub struct Ends {
     wait: Option<TransactionWait>,
 }
 
-impl Ends {
+impl StopOffsets {
     /// `now` is in milliseconds since 1970.
     pub async fn find(
         client: &Client,
-        partitions: &[Key],
-        until: Until,
+        partitions: &[TopicPartition],
+        until: StopCondition,
         now: i64,
-    ) -> Result<Ends, Failure> {
-        let mut ends = Ends {
+    ) -> Result<StopOffsets, Failure> {
+        let mut ends = StopOffsets {
             is_exact: until.at.is_some(),
-            ..Ends::default()
+            ..StopOffsets::default()
         };
-        ends.time = until.at.and_then(Begin::time);
-        let is_over = ends.time.is_some_and(|time| time <= now);
+        ends.time = until.at.and_then(OffsetSpec::time);
+        let has_passed = ends.time.is_some_and(|time| time <= now);
         let (starts, last) = source::bounds(client, partitions).await?;
         let counted = match until.at {
-            Some(Begin::Last(count)) => {
+            Some(OffsetSpec::Last(count)) => {
                 starts_of_last(client, (&starts, &last), count, until.counting).await?
             }
             _ => BTreeMap::new(),
@@ -64,26 +64,28 @@ impl Ends {
                 starts.get(key).copied().unwrap_or(0),
                 last.get(key).copied().unwrap_or(0),
             );
-            let wanted = match until.at {
+            let stop_offset = match until.at {
                 // The offset may be in the future, in which case the command waits for it.
-                Some(Begin::At(offset)) => {
+                Some(OffsetSpec::At(offset)) => {
                     times::check_offset(offset, end).map_err(Failure::usage)?;
                     Some(offset)
                 }
-                Some(Begin::Start) => Some(start),
-                Some(Begin::Last(_)) => Some(counted.get(key).copied().unwrap_or(start)),
-                Some(Begin::End) => Some(end),
-                Some(Begin::Time(_)) => is_over.then_some(end),
+                Some(OffsetSpec::Start) => Some(start),
+                Some(OffsetSpec::Last(_)) => Some(counted.get(key).copied().unwrap_or(start)),
+                Some(OffsetSpec::End) => Some(end),
+                Some(OffsetSpec::Time(_)) => has_passed.then_some(end),
                 None => None,
             };
-            let wanted = match (wanted, until.end) {
-                (wanted, true) => Some(wanted.unwrap_or(end).min(end)),
-                (wanted, false) => wanted,
+            let stop_offset = match (stop_offset, until.end) {
+                (stop_offset, true) => Some(stop_offset.unwrap_or(end).min(end)),
+                (stop_offset, false) => stop_offset,
             };
-            ends.at.extend(wanted.map(|wanted| (key.clone(), wanted)));
+            ends.at
+                .extend(stop_offset.map(|stop_offset| (key.clone(), stop_offset)));
         }
-        ends.is_known = until.end || is_over || (until.at.is_some() && ends.time.is_none());
-        let is_written = |(key, at): (&Key, &i64)| *at <= last.get(key).copied().unwrap_or(0);
+        ends.is_known = until.end || has_passed || (until.at.is_some() && ends.time.is_none());
+        let is_written =
+            |(key, at): (&TopicPartition, &i64)| *at <= last.get(key).copied().unwrap_or(0);
         if until.counting.committed && ends.is_known && ends.at.iter().all(is_written) {
             ends.wait = Some(TransactionWait::start(until.transaction_timeout));
         }
@@ -91,7 +93,7 @@ impl Ends {
     }
 
     /// Whether a lack of records before the stop offsets means that transactions are open.
-    pub fn await_transactions(&self) -> bool {
+    pub fn awaits_transactions(&self) -> bool {
         self.wait.is_some()
     }
 
@@ -99,7 +101,7 @@ impl Ends {
     pub async fn check_transactions(
         &mut self,
         client: &Client,
-        source: &Source,
+        source: &RecordSource,
     ) -> Result<(), Failure> {
         match &mut self.wait {
             Some(wait) => wait.check(client, source, &self.at).await,
@@ -118,13 +120,13 @@ impl Ends {
     }
 
     /// Whether nothing is left to read.
-    pub fn are_reached(&self, source: &Source) -> bool {
-        self.is_known && source.is_behind(&self.at)
+    pub fn are_reached(&self, source: &RecordSource) -> bool {
+        self.is_known && source.has_reached(&self.at)
     }
 
     /// Removes the records at or after the stop offset. All `records` must be from one partition,
     /// which is returned if it has reached that offset.
-    pub fn cut(&self, records: &mut Vec<ConsumedRecord>) -> Option<Key> {
+    pub fn truncate_at_end(&self, records: &mut Vec<ConsumedRecord>) -> Option<TopicPartition> {
         let first = records.first().filter(|_| self.is_exact)?;
         let key = (first.topic.to_string(), first.partition);
         let end = self.at.get(&key).copied().unwrap_or(i64::MAX);
@@ -152,25 +154,29 @@ mod tests {
     }
 
     #[test]
-    fn nothing_behind_an_end_comes_out() {
+    fn records_after_the_stop_offset_are_removed() {
         let key = ("orders".to_owned(), 0);
-        let mut ends = Ends {
+        let mut ends = StopOffsets {
             at: BTreeMap::from([(key.clone(), 2)]),
             is_exact: true,
-            ..Ends::default()
+            ..StopOffsets::default()
         };
         let mut seen = records(&[1, 2, 3, 4]);
-        assert_eq!(ends.cut(&mut seen), Some(key));
+        assert_eq!(ends.truncate_at_end(&mut seen), Some(key));
         assert_eq!(seen.len(), 2);
-        assert_eq!(ends.cut(&mut seen), None, "more may come before the end");
+        assert_eq!(
+            ends.truncate_at_end(&mut seen),
+            None,
+            "more may come before the end"
+        );
         // A newer record ends nothing, because an older one may follow.
-        ends = Ends {
+        ends = StopOffsets {
             time: Some(10),
             is_exact: true,
-            ..Ends::default()
+            ..StopOffsets::default()
         };
         let mut seen = records(&[8, 10, 9]);
-        assert_eq!(ends.cut(&mut seen), None);
+        assert_eq!(ends.truncate_at_end(&mut seen), None);
         assert_eq!(seen.len(), 3);
         assert!(ends.are_due(10) && !ends.are_due(9));
     }

@@ -13,7 +13,7 @@ use logd_client_core::ConsumedRecord;
 use logd_client_tools::inspect::times;
 use serde::Serialize;
 
-use super::decoding::{Outcome, Outcomes};
+use super::decoding::{DecodeOutcome, DecodeOutcomes};
 
 /// What may follow a `%`.
 const FIELDS: &str = "%t topic, %p partition, %o offset, %k key, %v or %s value, %h headers, \
@@ -126,7 +126,7 @@ impl Template {
     /// Appends a record.
     pub fn write(&self, record: &ConsumedRecord, is_terminal: bool, to: &mut Vec<u8>) {
         let stored = |bytes: Option<&[u8]>, to: &mut Vec<u8>| {
-            stored(bytes.unwrap_or_default(), is_terminal, to);
+            write_escaped(bytes.unwrap_or_default(), is_terminal, to);
         };
         for piece in &self.0 {
             match piece {
@@ -140,14 +140,16 @@ impl Template {
                 Piece::ValueBytes => number(length(record.value.as_deref()), to),
                 Piece::Headers => headers(record, is_terminal, to),
                 Piece::Timestamp => number(record.timestamp, to),
-                Piece::Date => to.extend_from_slice(times::shown(record.timestamp).as_bytes()),
+                Piece::Date => {
+                    to.extend_from_slice(times::format_local(record.timestamp).as_bytes())
+                }
             }
         }
     }
 }
 
 /// Appends stored bytes, with control characters escaped if the output is a terminal.
-fn stored(bytes: &[u8], is_terminal: bool, to: &mut Vec<u8>) {
+fn write_escaped(bytes: &[u8], is_terminal: bool, to: &mut Vec<u8>) {
     match is_terminal {
         true => terminal::escape(bytes, to),
         false => to.extend_from_slice(bytes),
@@ -170,9 +172,9 @@ pub fn headers(record: &ConsumedRecord, is_terminal: bool, to: &mut Vec<u8>) {
         if at > 0 {
             to.push(b',');
         }
-        stored(name.as_bytes(), is_terminal, to);
+        write_escaped(name.as_bytes(), is_terminal, to);
         to.push(b'=');
-        stored(value.as_deref().unwrap_or(b"NULL"), is_terminal, to);
+        write_escaped(value.as_deref().unwrap_or(b"NULL"), is_terminal, to);
     }
 }
 
@@ -198,7 +200,7 @@ struct JsonHeader<'a> {
 /// Appends a record as one line of JSON.
 pub fn write_json(
     record: &ConsumedRecord,
-    outcomes: &Outcomes,
+    outcomes: &DecodeOutcomes,
     is_terminal: bool,
     to: &mut Vec<u8>,
 ) -> serde_json::Result<()> {
@@ -241,12 +243,12 @@ pub fn write_json(
         ),
     ] {
         match outcome {
-            Outcome::Decoded {
+            DecodeOutcome::Decoded {
                 schema_id: Some(id),
                 ..
             } => field(id_name, id, to)?,
-            Outcome::Encoded { schema_hash } => field(hash_name, &&**schema_hash, to)?,
-            Outcome::Failed(reason) => field(error_name, reason, to)?,
+            DecodeOutcome::Encoded { schema_hash } => field(hash_name, &&**schema_hash, to)?,
+            DecodeOutcome::Failed(reason) => field(error_name, reason, to)?,
             _ => {}
         }
     }
@@ -274,10 +276,10 @@ fn field(name: &str, value: &impl Serialize, to: &mut Vec<u8>) -> serde_json::Re
 fn content(
     name: &str,
     bytes: Option<&[u8]>,
-    outcome: &Outcome,
+    outcome: &DecodeOutcome,
     to: &mut Vec<u8>,
 ) -> serde_json::Result<Option<&'static str>> {
-    if let (Some(json), Outcome::Decoded { format, .. }) = (bytes, outcome) {
+    if let (Some(json), DecodeOutcome::Decoded { format, .. }) = (bytes, outcome) {
         field_name(name, to);
         to.extend_from_slice(json);
         return Ok(Some(format.name()));
@@ -346,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_format_that_means_nothing_is_refused_with_what_there_is() {
+    fn an_invalid_format_is_rejected_with_the_valid_fields() {
         for wrong in ["%", "%q", "%\\", "%v\\q", "%v\\x4", "%v\\x4g", "json", ""] {
             assert!(wrong.parse::<Template>().is_err(), "{wrong}");
         }
@@ -364,7 +366,7 @@ mod tests {
     #[test]
     fn a_json_line_has_everything() {
         let mut line = Vec::new();
-        write_json(&order(), &Outcomes::default(), false, &mut line).unwrap();
+        write_json(&order(), &DecodeOutcomes::default(), false, &mut line).unwrap();
         let expected = concat!(
             r#"{"topic":"orders","partition":2,"offset":41,"timestamp_ms":1700000000123,"#,
             r#""timestamp":"2023-11-14T22:13:20.123Z","#,
@@ -383,7 +385,7 @@ mod tests {
             headers: vec![],
             ..order()
         };
-        write_json(&record, &Outcomes::default(), false, &mut line).unwrap();
+        write_json(&record, &DecodeOutcomes::default(), false, &mut line).unwrap();
         let line = String::from_utf8(line).unwrap();
         assert!(line.contains(r#""value":"/wA=""#), "{line}");
         assert!(line.contains(r#""value_encoding":"base64""#), "{line}");

@@ -12,7 +12,7 @@ type Offsets = BTreeMap<(String, i32), i64>;
 
 /// Which records are read, and how long to wait for them.
 #[derive(Clone, Copy, Debug)]
-pub struct Counting {
+pub struct ReadOptions {
     /// Only the records that a `read_committed` consumer would get now.
     pub committed: bool,
     /// How long to wait for a partition that cannot be read.
@@ -24,10 +24,10 @@ pub async fn starts_of_last(
     client: &Client,
     (starts, ends): (&Offsets, &Offsets),
     count: i64,
-    counting: Counting,
+    read_options: ReadOptions,
 ) -> Result<Offsets, Failure> {
     let (admin, mut ends) = (client.admin(), ends.clone());
-    if counting.committed {
+    if read_options.committed {
         let partitions = Vec::from_iter(ends.keys().cloned());
         for stable in raw::last_stable_offsets(&admin, &partitions).await? {
             let end = ends.entry((stable.topic, stable.partition));
@@ -42,8 +42,8 @@ pub async fn starts_of_last(
     }
     let mut found = Offsets::new();
     for (name, logs) in by_topic {
-        let (topic, Counting { committed, timeout }) =
-            (lookup::topic(&admin, name).await?, counting);
+        let (topic, ReadOptions { committed, timeout }) =
+            (lookup::topic(&admin, name).await?, read_options);
         let starts = last_records::starts(&admin, &topic, logs, count, committed, timeout).await?;
         found.extend(
             starts

@@ -7,7 +7,7 @@
 mod csv;
 mod decoding;
 mod format;
-mod look;
+mod printer;
 
 pub mod offset;
 mod share;
@@ -16,17 +16,17 @@ mod source;
 mod added;
 mod ends;
 mod last;
-mod led;
+mod leaderless;
 mod open_transactions;
-mod reading;
+mod reader;
 mod schema_hashes;
 pub mod tail;
 mod time_range;
 
 use clap::Args;
-use ends::Until;
+use ends::StopCondition;
 use format::Template;
-use last::Counting;
+use last::ReadOptions;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::lookup;
@@ -34,10 +34,10 @@ use logctl_common::output::count;
 use logctl_common::signals::{Signals, reader_gone};
 use logd_client_core::{Client, TopicInfo};
 use logd_client_tools::inspect::times;
-use look::Look;
-use offset::Begin;
-use reading::Reading;
-use source::Source;
+use offset::OffsetSpec;
+use printer::RecordPrinter;
+use reader::RecordReader;
+use source::RecordSource;
 
 use crate::schemas::SchemaOptions;
 
@@ -62,7 +62,7 @@ pub struct Options {
         default_value = "start",
         allow_hyphen_values = true
     )]
-    offset: Begin,
+    offset: OffsetSpec,
     /// Same as --offset start, which is the default
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
@@ -97,7 +97,7 @@ pub struct Options {
         allow_hyphen_values = true,
         conflicts_with = "group"
     )]
-    until: Option<Begin>,
+    until: Option<OffsetSpec>,
     /// Wait for open transactions until they end, for up to 16 minutes or --timeout; aborted ones are skipped also
     /// without this option (isolation.level=read_committed)
     #[arg(long)]
@@ -114,10 +114,10 @@ pub struct Options {
 
 pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit, Failure> {
     if options.from_beginning {
-        options.offset = Begin::Start;
+        options.offset = OffsetSpec::Start;
     }
     let out = context.out;
-    let look = Look::new(
+    let record_printer = RecordPrinter::new(
         context,
         options.format.clone(),
         options.raw,
@@ -125,63 +125,63 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     )
     .await?;
     let client = context.connect().await?;
-    let topics = topics(&client, &options.topics).await?;
+    let topics = describe_topics(&client, &options.topics).await?;
     if let Some(group) = &options.share_group {
         return share::run(
             &client,
             (group, &options.topics),
             options.count,
-            (look, out),
+            (record_printer, out),
         )
         .await;
     }
-    let mut partitions = source::wanted(&topics, &options.partitions)?;
+    let mut partitions = source::select_partitions(&topics, &options.partitions)?;
     let has_end = options.until_end || options.until.is_some();
     let leaderless = match options.group.is_none() && has_end {
-        true => led::take_leaderless(&client, &mut partitions).await?,
+        true => leaderless::take_leaderless(&client, &mut partitions).await?,
         // A read without an end gets these records once the partition has a leader again.
         false => Vec::new(),
     };
-    if let Begin::Time(at) = options.offset {
-        out.note(&format!("from {}", times::shown(at)));
+    if let OffsetSpec::Time(at) = options.offset {
+        out.note(&format!("from {}", times::format_local(at)));
     }
-    if let Some(Begin::Time(at)) = options.until {
-        out.note(&format!("until {}", times::shown(at)));
+    if let Some(OffsetSpec::Time(at)) = options.until {
+        out.note(&format!("until {}", times::format_local(at)));
     }
-    let counting = Counting {
+    let read_options = ReadOptions {
         committed: !options.uncommitted,
         timeout: context.timeout(),
     };
-    let until = Until {
+    let until = StopCondition {
         at: options.until,
         end: options.until_end,
-        counting,
+        counting: read_options,
         transaction_timeout: match options.committed {
             true => context.timeout_or(open_transactions::LONGEST_WAIT),
             false => context.timeout(),
         },
     };
-    let mut source = Source::open(
+    let mut source = RecordSource::open(
         &client,
         &partitions,
         &options.topics,
         options.group.as_deref(),
         options.offset,
-        counting,
+        read_options,
     )
     .await?;
-    let mut reading = Reading::new(&client, look, out);
+    let mut reader = RecordReader::new(&client, record_printer, out);
     // A group commits its position, so it would never get a skipped record.
-    reading.times.from = options.offset.time().filter(|_| options.group.is_none());
-    reading.times.until = options.until.and_then(Begin::time);
+    reader.times.from = options.offset.time().filter(|_| options.group.is_none());
+    reader.times.until = options.until.and_then(OffsetSpec::time);
     if options.group.is_none() && options.partitions.is_empty() {
-        reading.watch_for_partitions(&source::wanted(&topics, &[])?);
+        reader.watch_for_partitions(&source::select_partitions(&topics, &[])?);
     }
     let mut signals = Signals::listen();
     let read = async {
-        reading.begin()?;
-        reading
-            .all(&mut source, options.count, until, &partitions)
+        reader.print_header()?;
+        reader
+            .read_all(&mut source, options.count, until, &partitions)
             .await
     };
     let end = tokio::select! {
@@ -189,18 +189,18 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         exit = signals.next() => Ok(exit),
         () = reader_gone() => Err(Failure::ClosedPipe),
     };
-    let arrived = !matches!(end, Err(Failure::ClosedPipe));
+    let was_delivered = !matches!(end, Err(Failure::ClosedPipe));
     let closed = tokio::select! {
-        closed = source.close(arrived && !reading.look.has_unprinted_records) => closed,
+        closed = source.close(was_delivered && !reader.printer.has_unprinted_records) => closed,
         // A second interrupt exits without waiting.
         exit = signals.next() => return Ok(exit),
     };
-    if arrived {
-        if reading.times.skipped > 0 {
-            let skipped = count(reading.times.skipped, "record");
+    if was_delivered {
+        if reader.times.skipped > 0 {
+            let skipped = count(reader.times.skipped, "record");
             out.note(&format!("skipped {skipped} outside of the time range"));
         }
-        out.note(&format!("read {}", count(reading.look.printed, "record")));
+        out.note(&format!("read {}", count(reader.printer.printed, "record")));
     }
     if let (Err(failure), Some(group)) = (&end, &options.group)
         && failure.has_code(logd_client_core::ErrorCode::InconsistentGroupProtocol)
@@ -212,12 +212,12 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     }
     let exit = end?;
     closed.map_err(|error| Failure::from(error).hint("the last records may be delivered again"))?;
-    led::not_read(&leaderless)?;
+    leaderless::fail_if_skipped(&leaderless)?;
     Ok(exit)
 }
 
 /// Describes the topics, and fails if one does not exist.
-async fn topics(client: &Client, names: &[String]) -> Result<Vec<TopicInfo>, Failure> {
+async fn describe_topics(client: &Client, names: &[String]) -> Result<Vec<TopicInfo>, Failure> {
     let mut topics = Vec::new();
     for name in names {
         topics.push(lookup::topic(&client.admin(), name).await?);

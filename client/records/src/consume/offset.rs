@@ -7,7 +7,7 @@ use logd_client_tools::inspect::times;
 
 /// A start or stop position, as the user specifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Begin {
+pub enum OffsetSpec {
     Start,
     End,
     /// This offset.
@@ -18,55 +18,55 @@ pub enum Begin {
     Time(i64),
 }
 
-impl FromStr for Begin {
+impl FromStr for OffsetSpec {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Begin, String> {
+    fn from_str(text: &str) -> Result<OffsetSpec, String> {
         let number = |digits: &str| {
             let is_number = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
             is_number.then(|| digits.parse::<i64>())
         };
         let too_large = |_| format!("{text} is too large for an offset");
         match text {
-            "start" | "beginning" | "earliest" => return Ok(Begin::Start),
-            "end" | "latest" => return Ok(Begin::End),
+            "start" | "beginning" | "earliest" => return Ok(OffsetSpec::Start),
+            "end" | "latest" => return Ok(OffsetSpec::End),
             _ => {}
         }
         if let Some(offset) = number(text) {
-            return offset.map(Begin::At).map_err(too_large);
+            return offset.map(OffsetSpec::At).map_err(too_large);
         }
         if let Some(count) = text.strip_prefix('-').and_then(number) {
-            return count.map(Begin::Last).map_err(too_large);
+            return count.map(OffsetSpec::Last).map_err(too_large);
         }
         let at = times::milliseconds(text);
-        at.map(Begin::Time).map_err(|why| {
+        at.map(OffsetSpec::Time).map_err(|why| {
             format!("expected start, end, an offset, -N for the last N records, or a time: {why}")
         })
     }
 }
 
-impl Begin {
+impl OffsetSpec {
     /// The position for a consumer group, which needs one that applies to all partitions. `None`
     /// for an offset or a count.
-    pub fn of_group(self) -> Option<OffsetAt> {
+    pub fn for_group(self) -> Option<OffsetAt> {
         match self {
-            Begin::Start => Some(OffsetAt::Start),
-            Begin::End => Some(OffsetAt::End),
-            Begin::Time(at) => Some(OffsetAt::Timestamp(at)),
-            Begin::At(_) | Begin::Last(_) => None,
+            OffsetSpec::Start => Some(OffsetAt::Start),
+            OffsetSpec::End => Some(OffsetAt::End),
+            OffsetSpec::Time(at) => Some(OffsetAt::Timestamp(at)),
+            OffsetSpec::At(_) | OffsetSpec::Last(_) => None,
         }
     }
 
     pub fn time(self) -> Option<i64> {
         match self {
-            Begin::Time(at) => Some(at),
+            OffsetSpec::Time(at) => Some(at),
             _ => None,
         }
     }
 
     /// Whether this position exists in a partition that holds `start..end`.
     pub fn is_within(self, start: i64, end: i64) -> bool {
-        self.within(start, end, None).is_ok()
+        self.resolve(start, end, None).is_ok()
     }
 
     /// Resolves the position in a partition that holds `start..end`. `found` is the offset that was
@@ -74,13 +74,13 @@ impl Begin {
     ///
     /// # Errors
     /// If an offset is outside of the log, so that missing records are not skipped unnoticed.
-    pub fn within(self, start: i64, end: i64, found: Option<i64>) -> Result<StartAt, String> {
+    pub fn resolve(self, start: i64, end: i64, found: Option<i64>) -> Result<StartAt, String> {
         let offset = match self {
-            Begin::Start => start,
-            Begin::End => end,
-            Begin::Last(_) | Begin::Time(_) => found.unwrap_or(end),
-            Begin::At(offset) if (start..=end).contains(&offset) => offset,
-            Begin::At(offset) => {
+            OffsetSpec::Start => start,
+            OffsetSpec::End => end,
+            OffsetSpec::Last(_) | OffsetSpec::Time(_) => found.unwrap_or(end),
+            OffsetSpec::At(offset) if (start..=end).contains(&offset) => offset,
+            OffsetSpec::At(offset) => {
                 times::check_offset(offset, end)?;
                 return Err(format!(
                     "offset {offset} is outside of the log, which begins at {start} and ends at {end}"
@@ -96,17 +96,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_say_it() {
-        let seen = |text: &str| text.parse::<Begin>().unwrap();
-        assert_eq!(seen("start"), Begin::Start);
-        assert_eq!(seen("end"), Begin::End);
-        assert_eq!(seen("earliest"), Begin::Start);
-        assert_eq!(seen("latest"), Begin::End);
-        assert_eq!(seen("42"), Begin::At(42));
-        assert_eq!(seen("-5"), Begin::Last(5));
-        assert_eq!(seen("@1700000000000"), Begin::Time(1_700_000_000_000));
-        assert_eq!(seen("@1700000000"), Begin::Time(1_700_000_000_000));
-        assert!(matches!(seen("-1h"), Begin::Time(_)));
+    fn every_form_is_parsed() {
+        let seen = |text: &str| text.parse::<OffsetSpec>().unwrap();
+        assert_eq!(seen("start"), OffsetSpec::Start);
+        assert_eq!(seen("end"), OffsetSpec::End);
+        assert_eq!(seen("earliest"), OffsetSpec::Start);
+        assert_eq!(seen("latest"), OffsetSpec::End);
+        assert_eq!(seen("42"), OffsetSpec::At(42));
+        assert_eq!(seen("-5"), OffsetSpec::Last(5));
+        assert_eq!(seen("@1700000000000"), OffsetSpec::Time(1_700_000_000_000));
+        assert_eq!(seen("@1700000000"), OffsetSpec::Time(1_700_000_000_000));
+        assert!(matches!(seen("-1h"), OffsetSpec::Time(_)));
         for wrong in [
             "",
             "-",
@@ -118,27 +118,30 @@ mod tests {
             "soon",
             "99999999999999999999",
         ] {
-            assert!(wrong.parse::<Begin>().is_err(), "{wrong:?}");
+            assert!(wrong.parse::<OffsetSpec>().is_err(), "{wrong:?}");
         }
     }
 
     #[test]
-    fn a_beginning_is_found_in_what_the_partition_holds() {
-        let seen = |begin: Begin| begin.within(10, 20, Some(15));
-        assert_eq!(seen(Begin::Start), Ok(StartAt::Offset(10)));
-        assert_eq!(seen(Begin::End), Ok(StartAt::Offset(20)));
-        assert_eq!(seen(Begin::Last(3)), Ok(StartAt::Offset(15)));
-        assert_eq!(seen(Begin::Time(0)), Ok(StartAt::Offset(15)));
-        assert_eq!(Begin::Time(0).within(10, 20, None), Ok(StartAt::Offset(20)));
-        assert_eq!(seen(Begin::At(20)), Ok(StartAt::Offset(20)));
-        assert!(seen(Begin::At(21)).unwrap_err().contains("ends at 20"));
-        assert!(seen(Begin::At(9)).is_err());
+    fn a_position_is_resolved_within_the_log() {
+        let seen = |begin: OffsetSpec| begin.resolve(10, 20, Some(15));
+        assert_eq!(seen(OffsetSpec::Start), Ok(StartAt::Offset(10)));
+        assert_eq!(seen(OffsetSpec::End), Ok(StartAt::Offset(20)));
+        assert_eq!(seen(OffsetSpec::Last(3)), Ok(StartAt::Offset(15)));
+        assert_eq!(seen(OffsetSpec::Time(0)), Ok(StartAt::Offset(15)));
+        assert_eq!(
+            OffsetSpec::Time(0).resolve(10, 20, None),
+            Ok(StartAt::Offset(20))
+        );
+        assert_eq!(seen(OffsetSpec::At(20)), Ok(StartAt::Offset(20)));
+        assert!(seen(OffsetSpec::At(21)).unwrap_err().contains("ends at 20"));
+        assert!(seen(OffsetSpec::At(9)).is_err());
     }
 
     #[test]
-    fn a_group_begins_everywhere_alike() {
-        assert_eq!(Begin::Start.of_group(), Some(OffsetAt::Start));
-        assert_eq!(Begin::At(3).of_group(), None);
-        assert_eq!(Begin::Last(3).of_group(), None);
+    fn a_group_needs_a_position_for_all_partitions() {
+        assert_eq!(OffsetSpec::Start.for_group(), Some(OffsetAt::Start));
+        assert_eq!(OffsetSpec::At(3).for_group(), None);
+        assert_eq!(OffsetSpec::Last(3).for_group(), None);
     }
 }

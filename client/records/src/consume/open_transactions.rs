@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use logctl_common::failure::{Exit, Failure};
 use logd_client_core::{Client, raw};
 
-use super::led;
-use super::source::{Key, Source};
+use super::leaderless;
+use super::source::{RecordSource, TopicPartition};
 
 /// A little more than the default of `transaction.max.timeout.ms`, after which a broker aborts any transaction.
 pub const LONGEST_WAIT: Duration = Duration::from_secs(16 * 60);
@@ -41,14 +41,14 @@ impl TransactionWait {
     pub async fn check(
         &mut self,
         client: &Client,
-        source: &Source,
-        ends: &BTreeMap<Key, i64>,
+        source: &RecordSource,
+        ends: &BTreeMap<TopicPartition, i64>,
     ) -> Result<(), Failure> {
         if self.started.elapsed() < self.next_check {
             return Ok(());
         }
         self.next_check = self.started.elapsed() + CHECK_INTERVAL;
-        let positions: BTreeMap<Key, Option<i64>> = source.unfinished(ends).collect();
+        let positions: BTreeMap<TopicPartition, Option<i64>> = source.unfinished(ends).collect();
         let partitions = Vec::from_iter(positions.keys().cloned());
         if partitions.is_empty() {
             return Ok(());
@@ -57,7 +57,7 @@ impl TransactionWait {
         let Ok(stable) = stable_offsets(client, &partitions).await else {
             return Ok(());
         };
-        let is_blocked = |(key, position): (&Key, &Option<i64>)| {
+        let is_blocked = |(key, position): (&TopicPartition, &Option<i64>)| {
             position
                 .zip(stable.get(key))
                 .is_some_and(|(at, stable)| at >= *stable)
@@ -68,7 +68,7 @@ impl TransactionWait {
         let message = format!(
             "records are missing, because a transaction is still open after {:?} in {}",
             self.timeout,
-            led::named(&partitions)
+            leaderless::abridged_names(&partitions)
         );
         Err(Failure::new(Exit::Failed, message).hint(
             "`logctl txn list` names it; --timeout waits longer, and --uncommitted also prints open and aborted transactions",
@@ -79,8 +79,8 @@ impl TransactionWait {
 /// Where each partition's first open transaction begins, or else its end.
 pub async fn stable_offsets(
     client: &Client,
-    partitions: &[Key],
-) -> Result<BTreeMap<Key, i64>, Failure> {
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let found = raw::last_stable_offsets(&client.admin(), partitions).await?;
     let found = found.into_iter();
     Ok(found

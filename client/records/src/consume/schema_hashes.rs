@@ -11,7 +11,7 @@ use logctl_common::registry::RegistryOptions;
 use logd_client_core::ConsumedRecord;
 use logd_schemas::Registry;
 
-use super::decoding::{Outcome, Outcomes};
+use super::decoding::{DecodeOutcome, DecodeOutcomes};
 use crate::schemas::{Part, schema_hash};
 
 /// Binary data can look like a prefix, with another ID in each record.
@@ -40,8 +40,8 @@ impl<'a> SchemaHashes<'a> {
         }
     }
 
-    pub async fn of(&mut self, record: &ConsumedRecord) -> Outcomes {
-        let mut outcomes = Outcomes::default();
+    pub async fn for_record(&mut self, record: &ConsumedRecord) -> DecodeOutcomes {
+        let mut outcomes = DecodeOutcomes::default();
         for (part, bytes, outcome) in [
             (Part::Key, &record.key, &mut outcomes.key),
             (Part::Value, &record.value, &mut outcomes.value),
@@ -49,7 +49,7 @@ impl<'a> SchemaHashes<'a> {
             if let Some(id) = bytes.as_deref().and_then(logd_schemas::schema_id)
                 && let Some(schema_hash) = self.hash(&record.topic, part, id).await
             {
-                *outcome = Outcome::Encoded { schema_hash };
+                *outcome = DecodeOutcome::Encoded { schema_hash };
             }
         }
         outcomes

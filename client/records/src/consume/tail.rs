@@ -12,15 +12,15 @@ use logctl_common::output::count;
 use logctl_common::signals::{Signals, reader_gone};
 use logd_client_core::{Client, ConsumedRecord};
 
-use super::ends::Until;
+use super::describe_topics;
+use super::ends::StopCondition;
 use super::format::Template;
-use super::last::{Counting, starts_of_last};
-use super::led;
-use super::look::Look;
+use super::last::{ReadOptions, starts_of_last};
+use super::leaderless;
 use super::open_transactions::{TransactionWait, stable_offsets};
-use super::reading::Reading;
-use super::source::{self, Key, Source};
-use super::topics;
+use super::printer::RecordPrinter;
+use super::reader::RecordReader;
+use super::source::{self, RecordSource, TopicPartition};
 use crate::schemas::SchemaOptions;
 
 /// The number of records requested at a time.
@@ -78,82 +78,86 @@ fn format(text: &str) -> Result<Template, String> {
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    let look = Look::new(context, options.format, options.raw, &options.schemas).await?;
+    let printer =
+        RecordPrinter::new(context, options.format, options.raw, &options.schemas).await?;
     let client = context.connect().await?;
-    let topics = topics(&client, &options.topics).await?;
-    let mut partitions = source::wanted(&topics, &options.partitions)?;
+    let topics = describe_topics(&client, &options.topics).await?;
+    let mut partitions = source::select_partitions(&topics, &options.partitions)?;
     let leaderless = match options.until_end {
-        true => led::take_leaderless(&client, &mut partitions).await?,
+        true => leaderless::take_leaderless(&client, &mut partitions).await?,
         false => Vec::new(),
     };
-    let mut reading = Reading::new(&client, look, context.out);
+    let mut reader = RecordReader::new(&client, printer, context.out);
     if options.partitions.is_empty() {
-        reading.watch_for_partitions(&partitions);
+        reader.watch_for_partitions(&partitions);
     }
-    let counting = Counting {
+    let read_options = ReadOptions {
         committed: !options.uncommitted,
         timeout: context.timeout(),
     };
     let mut signals = Signals::listen();
     let end = tokio::select! {
-        end = follow(&mut reading, &partitions, options.count, counting, options.until_end) => end,
+        end = follow(&mut reader, &partitions, options.count, read_options, options.until_end) => end,
         exit = signals.next() => Ok(exit),
         () = reader_gone() => Err(Failure::ClosedPipe),
     };
     if !matches!(end, Err(Failure::ClosedPipe)) {
         context
             .out
-            .note(&format!("read {}", count(reading.look.printed, "record")));
+            .note(&format!("read {}", count(reader.printer.printed, "record")));
     }
     let exit = end?;
-    led::not_read(&leaderless)?;
+    leaderless::fail_if_skipped(&leaderless)?;
     Ok(exit)
 }
 
 async fn follow(
-    reading: &mut Reading<'_>,
-    partitions: &[Key],
+    reader: &mut RecordReader<'_>,
+    partitions: &[TopicPartition],
     count: u32,
-    counting: Counting,
+    read_options: ReadOptions,
     until_end: bool,
 ) -> Result<Exit, Failure> {
-    reading.begin()?;
-    let client = reading.client;
+    reader.print_header()?;
+    let client = reader.client;
     let (starts, mut ends) = source::bounds(client, partitions).await?;
-    if counting.committed && !until_end {
+    if read_options.committed && !until_end {
         // The records from an open transaction on are printed when it has ended.
         ends.extend(stable_offsets(client, partitions).await?);
     }
-    let starts = starts_of_last(client, (&starts, &ends), count.into(), counting).await?;
-    let mut newest = Newest::new(count as usize);
-    let read = read_last(client, (&starts, &ends), counting, &mut newest).await;
+    let starts = starts_of_last(client, (&starts, &ends), count.into(), read_options).await?;
+    let mut newest = NewestRecords::new(count as usize);
+    let read = read_last(client, (&starts, &ends), read_options, &mut newest).await;
     let records = Vec::from_iter(newest.records.into_values());
-    reading.look.print(&records).await?;
+    reader.printer.print(&records).await?;
     drop(records);
     read?;
     if until_end {
         return Ok(Exit::Done);
     }
-    let mut source = Source::at(client, &ends, counting);
-    let until = Until {
+    let mut source = RecordSource::from_offsets(client, &ends, read_options);
+    let until = StopCondition {
         at: None,
         end: false,
-        counting,
-        transaction_timeout: counting.timeout,
+        counting: read_options,
+        transaction_timeout: read_options.timeout,
     };
-    reading.all(&mut source, None, until, partitions).await
+    reader.read_all(&mut source, None, until, partitions).await
 }
 
 async fn read_last(
     client: &Client,
-    (starts, ends): (&BTreeMap<Key, i64>, &BTreeMap<Key, i64>),
-    counting: Counting,
-    newest: &mut Newest,
+    (starts, ends): (
+        &BTreeMap<TopicPartition, i64>,
+        &BTreeMap<TopicPartition, i64>,
+    ),
+    read_options: ReadOptions,
+    newest: &mut NewestRecords,
 ) -> Result<(), Failure> {
-    let mut source = Source::at(client, starts, counting);
-    let mut wait = TransactionWait::start(counting.timeout);
-    while !source.is_behind(ends) {
-        if counting.committed {
+    let mut source = RecordSource::from_offsets(client, starts, read_options);
+    let mut wait = TransactionWait::start(read_options.timeout);
+    while !source.has_reached(ends) {
+        if read_options.committed {
             wait.check(client, &source, ends).await?;
         }
         for record in source.next(BATCH_RECORDS).await? {
@@ -167,24 +171,24 @@ async fn read_last(
 }
 
 /// Keeps only the newest `count` records.
-struct Newest {
+struct NewestRecords {
     count: usize,
     /// Ordered by the highest timestamp so far in the record's partition, so that a wrong clock
     /// cannot reorder a partition's records.
-    records: BTreeMap<(i64, Key, i64), ConsumedRecord>,
-    times: BTreeMap<Key, i64>,
+    records: BTreeMap<(i64, TopicPartition, i64), ConsumedRecord>,
+    times: BTreeMap<TopicPartition, i64>,
 }
 
-impl Newest {
-    fn new(count: usize) -> Newest {
-        Newest {
+impl NewestRecords {
+    fn new(count: usize) -> NewestRecords {
+        NewestRecords {
             count,
             records: BTreeMap::new(),
             times: BTreeMap::new(),
         }
     }
 
-    fn add(&mut self, key: Key, record: ConsumedRecord) {
+    fn add(&mut self, key: TopicPartition, record: ConsumedRecord) {
         let time = self.times.entry(key.clone()).or_insert(record.timestamp);
         *time = record.timestamp.max(*time);
         self.records.insert((*time, key, record.offset), record);
@@ -200,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_newest_of_all_partitions_in_their_order() {
-        let mut newest = Newest::new(4);
+        let mut newest = NewestRecords::new(4);
         let stored = [
             (0, 0, 50),
             (0, 1, 10),

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchHeader, RecordStream, verify_checksum};
-use logd_storage::{LogKey, Row};
+use logd_storage::{IndexEntry, LogKey};
 
 /// The metadata log holds commands instead of batches.
 const METADATA_TOPIC: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
@@ -14,11 +14,11 @@ pub(super) fn holds_batches(key: LogKey) -> bool {
 }
 
 /// Returns the problem with the batch, if any.
-pub(super) fn complaint(row: &Row, bytes: &Bytes) -> Option<String> {
+pub(super) fn find_problem(row: &IndexEntry, bytes: &Bytes) -> Option<String> {
     check(row, bytes).err()
 }
 
-fn check(row: &Row, bytes: &Bytes) -> Result<(), String> {
+fn check(row: &IndexEntry, bytes: &Bytes) -> Result<(), String> {
     let header = BatchHeader::parse(bytes).map_err(|e| e.to_string())?;
     if header.size() != bytes.len() {
         return Err(format!(

@@ -9,14 +9,14 @@ use std::path::Path;
 
 use logd_proto::record_batch::Part;
 use logd_storage::inspect::{
-    Change, Checkpoint, Directory, Finding, Group, LogImage, SegmentImage, SegmentReader,
+    Checkpoint, DataDirectory, Finding, LogChange, LogImage, SegmentImage, SegmentReader, WalGroup,
 };
-use logd_storage::{EntryId, Kind, LogKey, Row};
+use logd_storage::{EntryId, IndexEntry, LogEntryKind, LogKey};
 use serde::Serialize;
 
-use super::print::{Line, Printer, or_dash};
+use super::print::{Line, LinePrinter, or_dash};
 use super::verify::FindingLine;
-use super::{DumpOptions, Verdict, batch, disk, open};
+use super::{DumpOptions, Integrity, batch, disk, open};
 
 /// Longer keys and values are cut in a table.
 const SHOWN_BYTES: usize = 64;
@@ -164,12 +164,15 @@ line! { RecordLine, "record",
     value: Option<String> => "VALUE" 0,
 }
 
-pub(super) fn run(options: &DumpOptions, printer: &mut Printer<'_>) -> anyhow::Result<Verdict> {
+pub(super) fn run(
+    options: &DumpOptions,
+    printer: &mut LinePrinter<'_>,
+) -> anyhow::Result<Integrity> {
     let extension = options.path.extension().unwrap_or_default();
-    let mut dump = Dump {
+    let mut dump = Dumper {
         options,
         printer,
-        verdict: Verdict::Sound,
+        integrity: Integrity::Intact,
     };
     if options.path.is_file() && (extension == "log" || extension == "idx") {
         let segment = SegmentReader::open(&disk(), &options.path);
@@ -178,35 +181,35 @@ pub(super) fn run(options: &DumpOptions, printer: &mut Printer<'_>) -> anyhow::R
         let directory = open(&options.path, options.running)?;
         dump.directory(&directory)?;
     }
-    Ok(dump.verdict)
+    Ok(dump.integrity)
 }
 
-struct Dump<'a, 'b> {
+struct Dumper<'a, 'b> {
     options: &'a DumpOptions,
-    printer: &'a mut Printer<'b>,
-    verdict: Verdict,
+    printer: &'a mut LinePrinter<'b>,
+    integrity: Integrity,
 }
 
-impl Dump<'_, '_> {
-    fn wanted(&self, key: LogKey) -> bool {
+impl Dumper<'_, '_> {
+    fn is_selected(&self, key: LogKey) -> bool {
         self.options.log.is_none_or(|only| only == key)
     }
 
     /// Returns the value, or prints the finding and marks the dump as damaged.
-    fn found<T>(&mut self, result: Result<T, Finding>) -> io::Result<Option<T>> {
+    fn report_damage<T>(&mut self, result: Result<T, Finding>) -> io::Result<Option<T>> {
         match result {
             Ok(value) => Ok(Some(value)),
             Err(finding) => {
-                self.verdict = Verdict::Damaged;
+                self.integrity = Integrity::Damaged;
                 self.printer.line(&FindingLine::from(&finding))?;
                 Ok(None)
             }
         }
     }
 
-    fn directory(&mut self, directory: &Directory) -> io::Result<()> {
-        let format = self.found(directory.format())?;
-        let identity = self.found(directory.identity())?;
+    fn directory(&mut self, directory: &DataDirectory) -> io::Result<()> {
+        let format = self.report_damage(directory.format())?;
+        let identity = self.report_damage(directory.identity())?;
         self.printer.line(&DirectoryLine {
             directory: directory.root().display().to_string(),
             format: format.map(u64::from),
@@ -216,7 +219,7 @@ impl Dump<'_, '_> {
             running: directory.is_running(),
         })?;
         if identity.is_some() {
-            let checkpoint = self.found(directory.checkpoint())?.flatten();
+            let checkpoint = self.report_damage(directory.checkpoint())?.flatten();
             self.checkpoint(checkpoint.as_ref())?;
             self.groups(directory)?;
             if let Some(checkpoint) = &checkpoint {
@@ -243,7 +246,7 @@ impl Dump<'_, '_> {
         })
     }
 
-    fn groups(&mut self, directory: &Directory) -> io::Result<()> {
+    fn groups(&mut self, directory: &DataDirectory) -> io::Result<()> {
         let mut printed = Ok(());
         let read = directory.groups(&mut |group| {
             if printed.is_ok() {
@@ -251,10 +254,10 @@ impl Dump<'_, '_> {
             }
         });
         printed?;
-        self.found(read).map(drop)
+        self.report_damage(read).map(drop)
     }
 
-    fn group(&mut self, group: &Group) -> io::Result<()> {
+    fn group(&mut self, group: &WalGroup) -> io::Result<()> {
         let operations = group.operations.as_deref().unwrap_or_default();
         let name = group.path.file_name().unwrap_or_default();
         self.printer.line(&GroupLine {
@@ -268,15 +271,15 @@ impl Dump<'_, '_> {
         })?;
         let shown = operations
             .iter()
-            .filter(|o| self.options.rows && self.wanted(o.key));
+            .filter(|o| self.options.rows && self.is_selected(o.key));
         let lines: Vec<_> = shown.map(operation_line).collect();
         lines.iter().try_for_each(|line| self.printer.line(line))
     }
 
     fn logs(&mut self, checkpoint: &Checkpoint) -> io::Result<()> {
         for image in checkpoint.logs() {
-            if let Some(image) = self.found(image)?
-                && self.wanted(image.key)
+            if let Some(image) = self.report_damage(image)?
+                && self.is_selected(image.key)
             {
                 self.printer.line(&log_line(&image))?;
             }
@@ -286,21 +289,27 @@ impl Dump<'_, '_> {
 
     fn segments(
         &mut self,
-        directory: &Directory,
+        directory: &DataDirectory,
         checkpoint: Option<&Checkpoint>,
     ) -> io::Result<()> {
         let images = checkpoint.into_iter().flat_map(Checkpoint::logs);
         let known: HashMap<LogKey, Vec<SegmentImage>> = images
             .filter_map(Result::ok)
-            .filter(|image| self.wanted(image.key))
+            .filter(|image| self.is_selected(image.key))
             .map(|image| (image.key, [image.base, image.segments].concat()))
             .collect();
-        for key in self.found(directory.log_folders())?.unwrap_or_default() {
-            if !self.wanted(key) {
+        for key in self
+            .report_damage(directory.log_folders())?
+            .unwrap_or_default()
+        {
+            if !self.is_selected(key) {
                 continue;
             }
             let images = known.get(&key).map_or(&[][..], Vec::as_slice);
-            for path in self.found(directory.segments(key))?.unwrap_or_default() {
+            for path in self
+                .report_damage(directory.segments(key))?
+                .unwrap_or_default()
+            {
                 self.segment(directory.segment(&path), &path, images)?;
             }
         }
@@ -313,7 +322,7 @@ impl Dump<'_, '_> {
         path: &Path,
         images: &[SegmentImage],
     ) -> io::Result<()> {
-        let Some(segment) = self.found(segment)? else {
+        let Some(segment) = self.report_damage(segment)? else {
             return Ok(());
         };
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
@@ -325,41 +334,41 @@ impl Dump<'_, '_> {
             log: segment.key.to_string(),
             base_offset: segment.base_offset,
             base_index: segment.base_index,
-            rows: segment.valid_rows().count() as u64,
-            rows_known: known.map(|k| k.rows),
+            rows: segment.valid_index_entries().count() as u64,
+            rows_known: known.map(|k| k.entry_count),
             log_bytes: segment.log_bytes,
             sealed: known.map(|k| k.sealed),
         })?;
         if self.options.rows || self.options.records {
-            for found in segment.valid_rows() {
-                self.row(&segment, &found.row)?;
+            for found in segment.valid_index_entries() {
+                self.row(&segment, &found.index_entry)?;
             }
         }
         Ok(())
     }
 
-    fn row(&mut self, segment: &SegmentReader, row: &Row) -> io::Result<()> {
+    fn row(&mut self, segment: &SegmentReader, row: &IndexEntry) -> io::Result<()> {
         if self.options.rows {
             return self.printer.line(&row_line(segment.key, row));
         }
-        if row.kind != Kind::Data || !batch::holds_batches(segment.key) {
+        if row.kind != LogEntryKind::Data || !batch::holds_batches(segment.key) {
             return Ok(());
         }
-        let Some(bytes) = self.found(segment.payload(row))? else {
+        let Some(bytes) = self.report_damage(segment.payload(row))? else {
             return Ok(());
         };
         let broken = |what: String| Finding::damage(&segment.log_path, row.position, what);
-        let Some(mut records) = self.found(batch::records(&bytes).map_err(broken))? else {
+        let Some(mut records) = self.report_damage(batch::records(&bytes).map_err(broken))? else {
             return Ok(());
         };
         loop {
             let (mut key, mut value) = (Vec::new(), Vec::new());
             let record = records.next(|part, piece| match part {
-                Part::Key => begin(&mut key, piece),
-                Part::Value => begin(&mut value, piece),
+                Part::Key => append_prefix(&mut key, piece),
+                Part::Value => append_prefix(&mut value, piece),
             });
             let record = record.transpose().map_err(|e| broken(e.to_string()));
-            let Some(Some(record)) = self.found(record)? else {
+            let Some(Some(record)) = self.report_damage(record)? else {
                 return Ok(());
             };
             self.printer.line(&RecordLine {
@@ -367,20 +376,20 @@ impl Dump<'_, '_> {
                 offset: record.offset,
                 timestamp: record.timestamp,
                 headers: record.headers as u64,
-                key: record.has_key.then(|| shown(&key)),
-                value: record.has_value.then(|| shown(&value)),
+                key: record.has_key.then(|| abbreviated(&key)),
+                value: record.has_value.then(|| abbreviated(&value)),
             })?;
         }
     }
 }
 
 /// Appends as much of a key or value as can be shown. No character takes more than four bytes.
-fn begin(kept: &mut Vec<u8>, piece: &[u8]) {
-    let room = (4 * SHOWN_BYTES + 4).saturating_sub(kept.len());
-    kept.extend_from_slice(piece.get(..room).unwrap_or(piece));
+fn append_prefix(kept: &mut Vec<u8>, piece: &[u8]) {
+    let remaining = (4 * SHOWN_BYTES + 4).saturating_sub(kept.len());
+    kept.extend_from_slice(piece.get(..remaining).unwrap_or(piece));
 }
 
-fn shown(bytes: &[u8]) -> String {
+fn abbreviated(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     if text.chars().count() <= SHOWN_BYTES {
         return text.into_owned();
@@ -407,14 +416,14 @@ fn log_line(image: &LogImage) -> LogLine {
     }
 }
 
-fn row_line(key: LogKey, row: &Row) -> RowLine {
+fn row_line(key: LogKey, row: &IndexEntry) -> RowLine {
     RowLine {
         log: key.to_string(),
         index: row.index,
         term: row.term,
         entry: match row.kind {
-            Kind::Data => "data".to_owned(),
-            Kind::Control(number) => format!("control {number}"),
+            LogEntryKind::Data => "data".to_owned(),
+            LogEntryKind::Control(number) => format!("control {number}"),
         },
         base_offset: row.base_offset,
         records: u64::from(row.records),
@@ -426,19 +435,25 @@ fn row_line(key: LogKey, row: &Row) -> RowLine {
 
 fn operation_line(operation: &logd_storage::inspect::WalOperation) -> OperationLine {
     let (change, at, offset, bytes) = match &operation.change {
-        Change::Entry { row, payload, .. } => (
+        LogChange::Entry {
+            index_entry: row,
+            payload,
+            ..
+        } => (
             "entry",
             Some(row.id()),
             Some(row.base_offset),
             payload.len(),
         ),
-        Change::Placed { row, .. } => (
+        LogChange::BypassedEntry {
+            index_entry: row, ..
+        } => (
             "placed entry",
             Some(row.id()),
             Some(row.base_offset),
             row.length as usize,
         ),
-        Change::Begin {
+        LogChange::Begin {
             base_index,
             base_offset,
             ..
@@ -449,28 +464,28 @@ fn operation_line(operation: &logd_storage::inspect::WalOperation) -> OperationL
             };
             ("segment", Some(at), Some(*base_offset), 0)
         }
-        Change::Vote(vote) => ("vote", None, None, vote.len()),
-        Change::Truncate { keep, end_offset } => {
+        LogChange::Vote(vote) => ("vote", None, None, vote.len()),
+        LogChange::Truncate { keep, end_offset } => {
             let at = keep.map(|index| EntryId { term: 0, index });
             ("truncate", at, *end_offset, 0)
         }
-        Change::Purge { upto, start_offset } => ("purge", Some(*upto), *start_offset, 0),
-        Change::Delete => ("delete", None, None, 0),
-        Change::Rewrite(new) => (
+        LogChange::Purge { upto, start_offset } => ("purge", Some(*upto), *start_offset, 0),
+        LogChange::Delete => ("delete", None, None, 0),
+        LogChange::Rewrite(new) => (
             "rewrite",
             new.as_ref().map(|s| s.last),
             new.as_ref().map(|s| s.base_offset),
             new.as_ref().map_or(0, |s| s.bytes as usize),
         ),
-        Change::Settle { upto, floor } => ("settle", *upto, Some(*floor), 0),
-        Change::Capture { applied, bytes } => ("capture", Some(*applied), None, *bytes),
-        Change::Replace {
+        LogChange::MoveToBase { upto, floor } => ("settle", *upto, Some(*floor), 0),
+        LogChange::Capture { applied, bytes } => ("capture", Some(*applied), None, *bytes),
+        LogChange::Replace {
             upto,
             next_offset,
             bytes,
             ..
         } => ("replace", Some(*upto), Some(*next_offset), *bytes),
-        Change::Snapshot {
+        LogChange::Snapshot {
             upto,
             next_offset,
             bytes,

@@ -22,13 +22,13 @@ struct Tagged<'a, L> {
     line: &'a L,
 }
 
-pub(super) struct Printer<'a> {
+pub(super) struct LinePrinter<'a> {
     format: Format,
     out: BufWriter<&'a mut dyn Write>,
     section: Option<&'static str>,
 }
 
-impl<'a> Printer<'a> {
+impl<'a> LinePrinter<'a> {
     pub fn new(format: Format, out: &'a mut impl Write) -> Self {
         Self {
             format,
@@ -65,7 +65,7 @@ impl<'a> Printer<'a> {
     fn cells<L: Line>(&mut self, cells: Vec<String>) -> io::Result<()> {
         let mut text = String::new();
         for (cell, (name, width)) in cells.iter().zip(L::COLUMNS) {
-            let cell = plain(cell);
+            let cell = escape_cell(cell);
             match name.starts_with('>') {
                 true => text += &format!("{cell:>width$}  "),
                 false => text += &format!("{cell:<width$}  "),
@@ -80,7 +80,7 @@ impl<'a> Printer<'a> {
 }
 
 /// Escapes control characters, and shows an empty cell as a dash.
-fn plain(text: &str) -> String {
+fn escape_cell(text: &str) -> String {
     let escaped = |c: char| match c.is_control() {
         true => c.escape_default().to_string(),
         false => c.to_string(),

@@ -3,7 +3,7 @@
 use super::*;
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchBuilder, Compression};
-use logd_storage::{Disk, DiskOptions, Entry, EntryId, Kind, LogOptions, Pump};
+use logd_storage::{Disk, DiskOptions, Entry, EntryId, LogEntryKind, LogOptions, Pump};
 
 const KEY: LogKey = LogKey {
     topic: [0xab; 16],
@@ -28,7 +28,7 @@ fn append(disk: &Disk, payload: impl Fn(i64) -> Bytes) {
             term: 1,
             index: bounds.last.map_or(0, |last| last.index + 1),
         },
-        kind: Kind::Data,
+        kind: LogEntryKind::Data,
         base_offset: bounds.end_offset,
         records: 2,
         max_timestamp: 77,
@@ -39,7 +39,7 @@ fn append(disk: &Disk, payload: impl Fn(i64) -> Bytes) {
 }
 
 /// Creates a disk with two batches in a segment, and one only in the write-ahead log.
-fn made(dir: &Path) -> Disk {
+fn create_disk(dir: &Path) -> Disk {
     let options = DiskOptions {
         pump: Pump::Manual,
         wal_file_bytes: 1 << 20,
@@ -58,26 +58,26 @@ fn made(dir: &Path) -> Disk {
 /// Waits until the closed disk's lock is free. A child process that another test is just starting
 /// holds a copy of it until its `exec`.
 fn wait_for_lock(dir: &Path) {
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     while super::disk().is_locked(&dir.join("LOCK")).unwrap() {
-        assert!(begun.elapsed().as_secs() < 60, "the lock stays");
+        assert!(started.elapsed().as_secs() < 60, "the lock stays");
         std::thread::yield_now();
     }
 }
 
-fn verify(dir: &Path, format: Format) -> (Verdict, String) {
+fn verify(dir: &Path, format: Format) -> (Integrity, String) {
     wait_for_lock(dir);
     let options = VerifyOptions {
         path: dir.to_owned(),
         running: false,
     };
-    ran(DebugCommand::Verify(options), format)
+    run_command(DebugCommand::Verify(options), format)
 }
 
-fn ran(command: DebugCommand, format: Format) -> (Verdict, String) {
+fn run_command(command: DebugCommand, format: Format) -> (Integrity, String) {
     let mut out = Vec::new();
-    let verdict = run(command, format, &mut out).unwrap();
-    (verdict, String::from_utf8(out).unwrap())
+    let integrity = run(command, format, &mut out).unwrap();
+    (integrity, String::from_utf8(out).unwrap())
 }
 
 fn dump(path: &Path, rows: bool, records: bool, format: Format) -> String {
@@ -88,7 +88,7 @@ fn dump(path: &Path, rows: bool, records: bool, format: Format) -> String {
         records,
         running: false,
     };
-    ran(DebugCommand::Dump(options), format).1
+    run_command(DebugCommand::Dump(options), format).1
 }
 
 fn segment(dir: &Path, extension: &str) -> PathBuf {
@@ -100,17 +100,17 @@ fn segment(dir: &Path, extension: &str) -> PathBuf {
 }
 
 #[test]
-fn a_sound_directory_is_sound_and_a_flipped_byte_is_not() {
+fn an_intact_directory_passes_and_a_flipped_byte_is_found() {
     let dir = tempfile::tempdir().unwrap();
-    drop(made(dir.path()));
-    let (verdict, text) = verify(dir.path(), Format::Table);
-    assert_eq!(verdict, Verdict::Sound, "{text}");
+    drop(create_disk(dir.path()));
+    let (integrity, text) = verify(dir.path(), Format::Table);
+    assert_eq!(integrity, Integrity::Intact, "{text}");
     let log = segment(dir.path(), "log");
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[70] ^= 1;
     std::fs::write(&log, bytes).unwrap();
-    let (verdict, text) = verify(dir.path(), Format::Json);
-    assert_eq!(verdict, Verdict::Damaged);
+    let (integrity, text) = verify(dir.path(), Format::Json);
+    assert_eq!(integrity, Integrity::Damaged);
     let first: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
     assert_eq!(
         (&first["kind"], &first["severity"]),
@@ -129,11 +129,11 @@ fn an_entry_that_is_no_batch_or_another_one_is_found() {
     ];
     for (payload, expected) in wrong {
         let dir = tempfile::tempdir().unwrap();
-        let disk = made(dir.path());
+        let disk = create_disk(dir.path());
         append(&disk, payload);
         disk.close().unwrap();
-        let (verdict, text) = verify(dir.path(), Format::Table);
-        assert_eq!(verdict, Verdict::Damaged);
+        let (integrity, text) = verify(dir.path(), Format::Table);
+        assert_eq!(integrity, Integrity::Damaged);
         assert!(text.contains(expected), "{text}");
     }
 }
@@ -141,7 +141,7 @@ fn an_entry_that_is_no_batch_or_another_one_is_found() {
 #[test]
 fn a_directory_in_use_is_refused_with_what_to_do() {
     let dir = tempfile::tempdir().unwrap();
-    let disk = made(dir.path());
+    let disk = create_disk(dir.path());
     let options = |running| VerifyOptions {
         path: dir.path().to_owned(),
         running,
@@ -153,8 +153,8 @@ fn a_directory_in_use_is_refused_with_what_to_do() {
         &mut out,
     );
     assert!(refused.unwrap_err().to_string().contains("--running"));
-    let (verdict, text) = ran(DebugCommand::Verify(options(true)), Format::Table);
-    assert_eq!(verdict, Verdict::Sound, "{text}");
+    let (integrity, text) = run_command(DebugCommand::Verify(options(true)), Format::Table);
+    assert_eq!(integrity, Integrity::Intact, "{text}");
     assert!(text.contains("running"), "{text}");
     drop(disk);
 }
@@ -162,7 +162,7 @@ fn a_directory_in_use_is_refused_with_what_to_do() {
 #[test]
 fn a_dump_shows_the_directory_its_groups_rows_and_records() {
     let dir = tempfile::tempdir().unwrap();
-    drop(made(dir.path()));
+    drop(create_disk(dir.path()));
     wait_for_lock(dir.path());
     let rows = dump(dir.path(), true, false, Format::Table);
     for expected in [

@@ -6,8 +6,8 @@ use std::io;
 use logd_storage::inspect::{Finding, Severity};
 use serde::Serialize;
 
-use super::print::{Line, Printer};
-use super::{Verdict, VerifyOptions, batch, open};
+use super::print::{Line, LinePrinter};
+use super::{Integrity, VerifyOptions, batch, open};
 
 #[derive(Serialize)]
 pub(super) struct FindingLine {
@@ -93,14 +93,17 @@ impl Line for Summary {
     }
 }
 
-pub(super) fn run(options: &VerifyOptions, printer: &mut Printer<'_>) -> anyhow::Result<Verdict> {
+pub(super) fn run(
+    options: &VerifyOptions,
+    printer: &mut LinePrinter<'_>,
+) -> anyhow::Result<Integrity> {
     let directory = open(&options.path, options.running)?;
     let (mut damage, mut notes) = (0, 0);
     let mut printed: io::Result<()> = Ok(());
     let done = directory.verify(
         &mut |payload| {
             if batch::holds_batches(payload.key) {
-                batch::complaint(&payload.row, &payload.bytes)
+                batch::find_problem(&payload.index_entry, &payload.bytes)
             } else {
                 None
             }
@@ -121,13 +124,13 @@ pub(super) fn run(options: &VerifyOptions, printer: &mut Printer<'_>) -> anyhow:
         notes,
         logs: done.logs,
         segments: done.segments,
-        rows: done.rows,
+        rows: done.entry_count,
         payload_bytes: done.payload_bytes,
         groups: done.groups,
         operations: done.operations,
     })?;
     Ok(match damage {
-        0 => Verdict::Sound,
-        _ => Verdict::Damaged,
+        0 => Integrity::Intact,
+        _ => Integrity::Damaged,
     })
 }

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::count;
 use logd_client_core::raw::partition_of;
-use logd_client_core::{KeyHash, TopicInfo, TopicSetting};
+use logd_client_core::{KeyHash, TopicConfigEntry, TopicInfo};
 use logd_client_tools::inspect::{partitioners, times};
 
 use super::json::DumpLine;
@@ -24,24 +24,24 @@ pub(super) enum IgnoredField {
 
 /// What the topic does with a record's own timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Timestamps {
+enum TimestampPolicy {
     Kept,
     Replaced,
     ExpireAfter { retention_ms: i64, is_assumed: bool },
 }
 
-impl Timestamps {
-    fn of(settings: &[TopicSetting], accepts_expired: bool) -> Timestamps {
+impl TimestampPolicy {
+    fn from_settings(settings: &[TopicConfigEntry], accepts_expired: bool) -> TimestampPolicy {
         let get = |name: &str| settings.iter().find(|it| it.name == name)?.value.as_deref();
         let known = get("retention.ms").and_then(|value| value.parse::<i64>().ok());
         let retention_ms = known.unwrap_or(RETENTION_MS_DEFAULT);
         let deletes = get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
         if get("message.timestamp.type") == Some("LogAppendTime") {
-            Timestamps::Replaced
+            TimestampPolicy::Replaced
         } else if accepts_expired || !deletes || retention_ms < 0 {
-            Timestamps::Kept
+            TimestampPolicy::Kept
         } else {
-            Timestamps::ExpireAfter {
+            TimestampPolicy::ExpireAfter {
                 retention_ms,
                 is_assumed: known.is_none(),
             }
@@ -51,7 +51,7 @@ impl Timestamps {
 
 pub(super) struct DumpCheck<'a> {
     target: &'a TopicInfo,
-    timestamps: Timestamps,
+    timestamps: TimestampPolicy,
     merges_topics: bool,
     /// The topic is compacted, and no option says where keys go.
     keys_must_stay: bool,
@@ -65,14 +65,14 @@ impl<'a> DumpCheck<'a> {
     /// `is_placed` is true if an option selects the partitioning.
     pub fn new(
         target: &'a TopicInfo,
-        settings: &[TopicSetting],
+        settings: &[TopicConfigEntry],
         accepts_expired: bool,
         ignored_fields: &[IgnoredField],
         is_placed: bool,
     ) -> Self {
         DumpCheck {
             target,
-            timestamps: Timestamps::of(settings, accepts_expired),
+            timestamps: TimestampPolicy::from_settings(settings, accepts_expired),
             merges_topics: ignored_fields.contains(&IgnoredField::Topic),
             keys_must_stay: partitioners::is_compacted(settings)
                 && target.partitions.len() > 1
@@ -82,14 +82,21 @@ impl<'a> DumpCheck<'a> {
         }
     }
 
-    pub fn line(&mut self, line: &DumpLine, origin: &Origin, now_ms: i64) -> Result<(), Failure> {
-        let named = line.partition.and_then(|index| u64::try_from(index).ok());
+    pub fn check_line(
+        &mut self,
+        check_line: &DumpLine,
+        origin: &Origin,
+        now_ms: i64,
+    ) -> Result<(), Failure> {
+        let named = check_line
+            .partition
+            .and_then(|index| u64::try_from(index).ok());
         self.partitions_named = self
             .partitions_named
             .max(named.map_or(0, |index| index + 1));
-        self.check_topic(line, origin)?;
-        self.check_partition(line, origin)?;
-        match line.timestamp_ms {
+        self.check_topic(check_line, origin)?;
+        self.check_partition(check_line, origin)?;
+        match check_line.timestamp_ms {
             Some(timestamp_ms @ 0..) => self.check_timestamp(timestamp_ms, origin, now_ms),
             _ => Ok(()),
         }
@@ -144,7 +151,7 @@ impl<'a> DumpCheck<'a> {
     fn check_timestamp(&self, at: i64, origin: &Origin, now_ms: i64) -> Result<(), Failure> {
         let name = &self.target.name;
         match self.timestamps {
-            Timestamps::Replaced => {
+            TimestampPolicy::Replaced => {
                 let why = format!(
                     "topic {name} has message.timestamp.type=LogAppendTime, which replaces its timestamp"
                 );
@@ -152,7 +159,7 @@ impl<'a> DumpCheck<'a> {
                     "set message.timestamp.type=CreateTime during the restore, or pass --ignore-field timestamp",
                 ))
             }
-            Timestamps::ExpireAfter {
+            TimestampPolicy::ExpireAfter {
                 retention_ms,
                 is_assumed,
             } if now_ms.saturating_sub(at) > retention_ms => {
@@ -160,7 +167,10 @@ impl<'a> DumpCheck<'a> {
                     true => "the default retention of 7 days, and the topic's own cannot be read without DescribeConfigs".to_owned(),
                     false => format!("retention.ms={retention_ms} of topic {name}, so it would expire at once"),
                 };
-                let why = format!("its timestamp {} is older than {limit}", times::shown(at));
+                let why = format!(
+                    "its timestamp {} is older than {limit}",
+                    times::format_local(at)
+                );
                 Err(stop_at(origin, &why).hint(format!(
                     "keep such records with `logctl topic alter {name} -c retention.ms=-1`, or pass --accept-expired"
                 )))

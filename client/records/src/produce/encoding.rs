@@ -176,7 +176,7 @@ impl Encoders {
         Ok(encoders)
     }
 
-    pub fn of(&self, part: Part) -> Option<&Encoder> {
+    pub fn for_part(&self, part: Part) -> Option<&Encoder> {
         match part {
             Part::Key => self.key.as_ref(),
             Part::Value => self.value.as_ref(),

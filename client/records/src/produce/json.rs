@@ -140,8 +140,8 @@ pub(super) fn parse(
         partition: -1,
         offset: -1,
         timestamp: timestamp_ms.unwrap_or(now_ms),
-        key: key.map_err(|why| why.after("the key"))?,
-        value: value.map_err(|why| why.after("the value"))?,
+        key: key.map_err(|why| why.with_prefix("the key"))?,
+        value: value.map_err(|why| why.with_prefix("the value"))?,
         headers,
     };
     Ok(Some(DumpLine {
@@ -182,7 +182,7 @@ impl Content {
         line: &[u8],
         encoders: &Encoders,
     ) -> Result<Option<Bytes>, Rejection> {
-        let (name, encoder) = (part.name(), encoders.of(part));
+        let (name, encoder) = (part.name(), encoders.for_part(part));
         // Serializing it again would reorder fields and round numbers.
         let as_written = || match fields(line).find(|(field, _)| field == name) {
             Some((_, range)) => Ok(Some(Bytes::copy_from_slice(line[range].trim_ascii()))),

@@ -1,6 +1,6 @@
 //! The maximum record size, from the topic's configuration or from `--max-record-size`.
 
-use logd_client_core::TopicSetting;
+use logd_client_core::TopicConfigEntry;
 
 /// Kafka's default for a topic's `max.message.bytes`, used if the broker does not report it.
 const MESSAGE_BYTES_DEFAULT: usize = 1_048_588;
@@ -9,7 +9,7 @@ const MESSAGE_BYTES_DEFAULT: usize = 1_048_588;
 const HEADER_BYTES: usize = 61;
 
 /// The maximum overhead of a single record in its batch: its lengths and deltas.
-const AROUND_BYTES: usize = 16;
+const RECORD_OVERHEAD_BYTES: usize = 16;
 
 /// The safety margin that the client library adds to a record's own size.
 const RESERVED_BYTES: usize = 40;
@@ -19,23 +19,27 @@ const RESERVED_BYTES: usize = 40;
 const BATCH_BYTES: usize = 128 << 10;
 
 #[derive(Debug)]
-pub(super) struct Limit {
+pub(super) struct RecordSizeLimit {
     topic: String,
     /// The topic's `max.message.bytes`, which applies to a whole batch.
     message_bytes: usize,
-    chosen: Option<usize>,
+    user_limit: Option<usize>,
 }
 
-impl Limit {
-    pub(super) fn new(topic: &str, settings: &[TopicSetting], chosen: Option<usize>) -> Limit {
+impl RecordSizeLimit {
+    pub(super) fn new(
+        topic: &str,
+        settings: &[TopicConfigEntry],
+        user_limit: Option<usize>,
+    ) -> RecordSizeLimit {
         let own = settings
             .iter()
             .find(|setting| setting.name == "max.message.bytes");
         let message_bytes = own.and_then(|setting| setting.value.as_ref()?.parse().ok());
-        Limit {
+        RecordSizeLimit {
             topic: topic.to_owned(),
             message_bytes: message_bytes.unwrap_or(MESSAGE_BYTES_DEFAULT),
-            chosen,
+            user_limit,
         }
     }
 
@@ -43,8 +47,8 @@ impl Limit {
     pub(super) fn record_bytes(&self) -> usize {
         let own = self
             .message_bytes
-            .saturating_sub(HEADER_BYTES + AROUND_BYTES);
-        self.chosen.unwrap_or(own)
+            .saturating_sub(HEADER_BYTES + RECORD_OVERHEAD_BYTES);
+        self.user_limit.unwrap_or(own)
     }
 
     /// The limit as the client library counts it, which includes its safety margin.
@@ -57,10 +61,12 @@ impl Limit {
     }
 
     /// The error message for a record of `bytes` bytes that exceeds the limit.
-    pub(super) fn refusal(&self, bytes: usize) -> String {
+    pub(super) fn too_large_message(&self, bytes: usize) -> String {
         let (topic, limit) = (&self.topic, self.message_bytes);
-        match self.chosen {
-            Some(chosen) => format!("record of {bytes} bytes, --max-record-size is {chosen}"),
+        match self.user_limit {
+            Some(user_limit) => {
+                format!("record of {bytes} bytes, --max-record-size is {user_limit}")
+            }
             None => format!(
                 "record of {bytes} bytes, but topic {topic} takes batches up to {limit} \
                  (its max.message.bytes, which `logctl topic alter` changes)"
@@ -76,15 +82,19 @@ mod tests {
     #[test]
     fn a_refusal_says_whose_limit_it_was() {
         let topic = "orders".to_owned();
-        let mut limit = Limit {
+        let mut limit = RecordSizeLimit {
             topic,
             message_bytes: 1000,
-            chosen: None,
+            user_limit: None,
         };
         assert_eq!(limit.record_bytes(), 923);
-        assert!(limit.refusal(1001).contains("max.message.bytes"));
-        limit.chosen = Some(5);
+        assert!(limit.too_large_message(1001).contains("max.message.bytes"));
+        limit.user_limit = Some(5);
         assert_eq!(limit.record_bytes(), 5);
-        assert!(limit.refusal(6).contains("--max-record-size is 5"));
+        assert!(
+            limit
+                .too_large_message(6)
+                .contains("--max-record-size is 5")
+        );
     }
 }

@@ -12,6 +12,7 @@
 
 mod dump;
 mod encoding;
+mod input_warnings;
 mod json;
 mod key_versions;
 mod keys;
@@ -20,7 +21,6 @@ mod outcome;
 mod placement;
 mod source;
 mod subjects;
-mod surprise;
 mod table;
 
 use std::fs::File;
@@ -32,30 +32,30 @@ use clap::{Args, ValueEnum};
 use dump::{DumpCheck, IgnoredField};
 use encoding::{Encoders, EncodingOptions, encode};
 use encoding_rs::Encoding;
+use input_warnings::InputWarnings;
 use key_versions::KeyVersionCheck;
 use keys::KeyProblem;
-use limit::Limit;
+use limit::RecordSizeLimit;
 use logctl_common::args::{self, Codec};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::lookup;
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 use logctl_common::signals::Signals;
 use logd_client_core::error::{AdminError, SendError};
-use logd_client_core::{Acks, Client, Delivery, Producer, Record, TopicSetting};
+use logd_client_core::{Acks, Client, Delivery, Producer, Record, TopicConfigEntry};
 use logd_client_tools::inspect::partitioners::{self, Partitioner};
 use logd_schemas::Rejection;
 use logd_schemas::limits::JSON_BYTES_MAX;
-use outcome::{Origin, Refused, collect, conclude, stop_at};
+use outcome::{Origin, RejectedRecords, collect, report_results, stop_at};
 use placement::PlacementCheck;
 use source::Input;
 use subjects::SubjectCheck;
-use surprise::Surprises;
 use table::{RowClassifier, RowKind, TableFormat};
 use tokio::sync::{mpsc, watch};
 
 use crate::csv_quotes::CsvQuotes;
-use crate::lines::{self, Line, Reading, Source, Unfit};
+use crate::lines::{self, Line, LineError, LineOptions, LineSource};
 use crate::text;
 
 /// The maximum number of deliveries that wait for the collector. The producer's own buffer limits
@@ -152,7 +152,7 @@ enum InputFormat {
 
 impl Options {
     /// Whether an option says how records find their partitions.
-    fn is_placed(&self) -> bool {
+    fn has_partitioning(&self) -> bool {
         self.partitioner.is_some() || self.partition.is_some() || self.keep_partitions
     }
 
@@ -229,7 +229,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     source::check(&options.whole)?;
     let encoders =
         Encoders::load(context, &options.schemas, &options.topic, options.tombstone).await?;
-    let client = context.connect_to_store().await?;
+    let client = context.connect_for_produce().await?;
     let info = match lookup::topic(&client.admin(), &options.topic).await {
         // A similar name is probably the source of the dump.
         Err(failure)
@@ -247,9 +247,9 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
     let input = source::input(context.out, &options)?;
     let settings = topic_settings(&client, &options.topic, context.out).await?;
-    let limit = Limit::new(&options.topic, &settings, options.max_record_size);
+    let limit = RecordSizeLimit::new(&options.topic, &settings, options.max_record_size);
     let is_compacted = partitioners::is_compacted(&settings);
-    let placement = (!options.is_placed()).then(|| PlacementCheck {
+    let placement = (!options.has_partitioning()).then(|| PlacementCheck {
         admin: client.admin(),
         topic: &info,
         is_compacted,
@@ -270,7 +270,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         InputFormat::Text => limit.record_bytes(),
         InputFormat::Json => json::line_bytes_max(limit.record_bytes()),
     };
-    let reading = Reading {
+    let line_options = LineOptions {
         // JSON can be far larger than its encoding.
         bytes_max: match encoders.is_empty() {
             true => bytes_max,
@@ -280,7 +280,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         encoding: options.encoding,
         out: context.out,
     };
-    let policy = context.store_policy();
+    let policy = context.delivery_retry_policy();
     let producer = client
         .producer()
         .compression(options.compression.into())
@@ -290,18 +290,18 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         .key_hash(options.partitioner.map(|it| it.hash).unwrap_or_default())
         .retry(policy)
         .build();
-    let (handover, deliveries) = mpsc::channel(DELIVERIES_MAX);
+    let (delivery_sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
     let interrupted = watch::Sender::new(false);
-    let (patience, over) = (policy.give_up_after, interrupted.subscribe());
+    let (delivery_timeout, interrupt_receiver) = (policy.give_up_after, interrupted.subscribe());
     let collector = tokio::spawn(collect(
         producer.clone(),
         deliveries,
-        patience,
-        over,
+        delivery_timeout,
+        interrupt_receiver,
         context.out,
     ));
     let mut signals = Signals::listen();
-    let mut feed = Feed {
+    let mut feeder = RecordFeeder {
         producer: &producer,
         options: &options,
         encoders: &encoders,
@@ -314,32 +314,33 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             &settings,
             options.accept_expired,
             &options.ignored_fields,
-            options.is_placed(),
+            options.has_partitioning(),
         ),
         is_dry_run: false,
         limit,
-        reading,
+        line_options,
         rows: RowClassifier::new(options.table_format()),
         before_first_json: true,
         out: context.out,
-        handover,
-        refused: Refused::default(),
-        surprises: Surprises::default(),
+        delivery_sender,
+        refused: RejectedRecords::default(),
+        warnings: InputWarnings::default(),
         noted_line_break: false,
         noted_blank_line: false,
     };
     let fed = tokio::select! {
-        fed = feed.all(input) => fed.map(|()| Exit::Done),
+        fed = feeder.produce_all(input) => fed.map(|()| Exit::Done),
         exit = signals.next() => {
             interrupted.send_replace(true);
             Ok(exit)
         }
     };
-    feed.surprises
+    feeder
+        .warnings
         .texts()
         .for_each(|text| context.out.warn(&text));
-    let refused = feed.refused;
-    drop(feed.handover);
+    let refused = feeder.refused;
+    drop(feeder.delivery_sender);
     let stored = tokio::select! {
         stored = collector => stored,
         // After a second signal it does not wait any longer.
@@ -349,16 +350,16 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         Failure::new(Exit::Failed, format!("records were not counted: {error}"))
     })?;
     stored.add(refused);
-    conclude(context.out, &info.name, &stored, fed)
+    report_results(context.out, &info.name, &stored, fed)
 }
 
 /// Empty if the broker does not reveal them. A user may be allowed to produce and nothing else, so that needs no warning.
 async fn topic_settings(
     client: &Client,
     topic: &str,
-    out: Out,
-) -> Result<Vec<TopicSetting>, Failure> {
-    match client.admin().topic_settings(topic).await {
+    out: OutputWriter,
+) -> Result<Vec<TopicConfigEntry>, Failure> {
+    match client.admin().describe_topic_configs(topic).await {
         Ok(settings) => return Ok(settings),
         Err(AdminError::Request(error)) if error.is_unreachable() => return Err(error.into()),
         Err(error) if error.kafka_code() == Some(logd_client_core::ErrorCode::TopicAuthorizationFailed) => {}
@@ -369,7 +370,7 @@ async fn topic_settings(
     Ok(Vec::new())
 }
 
-struct Feed<'a> {
+struct RecordFeeder<'a> {
     producer: &'a Producer,
     options: &'a Options,
     encoders: &'a Encoders,
@@ -382,33 +383,33 @@ struct Feed<'a> {
     dump: DumpCheck<'a>,
     /// Records are checked, but not sent.
     is_dry_run: bool,
-    limit: Limit,
-    reading: Reading,
+    limit: RecordSizeLimit,
+    line_options: LineOptions,
     rows: RowClassifier,
     before_first_json: bool,
-    out: Out,
-    handover: mpsc::Sender<(Origin, Delivery)>,
-    refused: Refused,
-    surprises: Surprises,
+    out: OutputWriter,
+    delivery_sender: mpsc::Sender<(Origin, Delivery)>,
+    refused: RejectedRecords,
+    warnings: InputWarnings,
     noted_line_break: bool,
     noted_blank_line: bool,
 }
 
-impl Feed<'_> {
-    async fn all(&mut self, input: Input) -> Result<(), Failure> {
+impl RecordFeeder<'_> {
+    async fn produce_all(&mut self, input: Input) -> Result<(), Failure> {
         match input {
             Input::Lines(source) => {
                 let is_dump = self.options.input_format == InputFormat::Json;
-                if let Source::File(file) = &source
+                if let LineSource::File(file) = &source
                     && (is_dump || self.options.csv || self.encoders.may_need_avro_json())
                 {
                     Box::pin(self.dry_run(file)).await?;
                 }
-                self.lines(source).await
+                self.produce_lines(source).await
             }
-            Input::Files => self.files().await,
+            Input::Files => self.produce_files().await,
             Input::Tombstone => {
-                let record = addressed(self.key(), None, self.options);
+                let record = build_record(self.key(), None, self.options);
                 self.encode_and_send(Origin::Tombstone, record).await
             }
         }
@@ -418,14 +419,14 @@ impl Feed<'_> {
     async fn dry_run(&mut self, mut file: &File) -> Result<(), Failure> {
         let unreadable = |error: io::Error| Failure::io("cannot read lines", &error);
         let start = file.stream_position().map_err(unreadable)?;
-        let source = Source::File(file.try_clone().map_err(unreadable)?);
+        let source = LineSource::File(file.try_clone().map_err(unreadable)?);
         let out = self.out;
-        (self.is_dry_run, self.out.quiet, self.reading.out.quiet) = (true, true, true);
-        let checked = self.lines(source).await;
-        (self.is_dry_run, self.out, self.reading.out) = (false, out, out);
+        (self.is_dry_run, self.out.quiet, self.line_options.out.quiet) = (true, true, true);
+        let checked = self.produce_lines(source).await;
+        (self.is_dry_run, self.out, self.line_options.out) = (false, out, out);
         // The second pass reports the problems of single lines.
         self.rows = RowClassifier::new(self.options.table_format());
-        (self.refused, self.surprises) = Default::default();
+        (self.refused, self.warnings) = Default::default();
         (self.noted_line_break, self.noted_blank_line) = (false, false);
         checked?;
         if self.options.keep_partitions {
@@ -439,16 +440,16 @@ impl Feed<'_> {
         self.options.key.clone().map(Bytes::from)
     }
 
-    async fn lines(&mut self, source: Source) -> Result<(), Failure> {
+    async fn produce_lines(&mut self, source: LineSource) -> Result<(), Failure> {
         let name = self.options.file.as_ref().and_then(|path| path.extension());
         let is_csv = !self.options.csv && name.is_some_and(|name| name.eq_ignore_ascii_case("csv"));
         let delimiter = self.options.key_delimiter.as_deref();
         let quotes = self.options.csv.then(|| CsvQuotes::new(delimiter));
-        let mut chunks = lines::spawn(source, self.reading, quotes);
+        let mut chunks = lines::spawn(source, self.line_options, quotes);
         while let Some(chunk) = chunks.recv().await {
             let chunk = chunk.map_err(|error| Failure::io("cannot read lines", &error))?;
             for line in chunk {
-                self.line(line, is_csv).await?;
+                self.produce_line(line, is_csv).await?;
             }
         }
         Ok(())
@@ -456,7 +457,7 @@ impl Feed<'_> {
 
     /// Malformed CSV can be ambiguous, so lines are neither joined nor split at a quotation mark silently.
     fn check_csv_row(&mut self, row: &[u8], origin: &Origin) {
-        self.surprises.look_at_csv_quotes(row, origin);
+        self.warnings.check_csv_quotes(row, origin);
         if !self.noted_line_break && row.contains(&b'\n') {
             self.noted_line_break = true;
             self.out.note(&format!(
@@ -467,18 +468,20 @@ impl Feed<'_> {
 
     /// Produces one line. An invalid line is counted and skipped, but an error such as a deleted
     /// topic ends the command.
-    async fn line(&mut self, line: Line, is_csv: bool) -> Result<(), Failure> {
-        let origin = Origin::Line(line.number);
-        let text = match line.text {
+    async fn produce_line(&mut self, produce_line: Line, is_csv: bool) -> Result<(), Failure> {
+        let origin = Origin::Line(produce_line.number);
+        let text = match produce_line.text {
             Ok(text) => text,
-            Err(unfit) => {
+            Err(error) => {
                 self.rows.skip_unreadable();
-                match unfit {
-                    Unfit::OpenQuote => self
+                match error {
+                    LineError::OpenQuote => self
                         .refused
                         .add(&origin, &"its quotation mark is never closed"),
-                    Unfit::AmbiguousQuote => return Err(ambiguous_quote(&origin)),
-                    Unfit::TooLong(bytes) => self.refused.add(&origin, &self.limit.refusal(bytes)),
+                    LineError::AmbiguousQuote => return Err(ambiguous_quote(&origin)),
+                    LineError::TooLong(bytes) => self
+                        .refused
+                        .add(&origin, &self.limit.too_large_message(bytes)),
                 }
                 return Ok(());
             }
@@ -490,8 +493,8 @@ impl Feed<'_> {
             RowKind::Preamble => self.note_skipped(&origin, &text),
             RowKind::Header => {
                 if text.trim_ascii_end().contains(&b'\r') {
-                    self.surprises
-                        .look_at_line(text.trim_ascii_end(), &origin, false);
+                    self.warnings
+                        .check_line(text.trim_ascii_end(), &origin, false);
                 }
                 self.note_skipped(&origin, &text);
             }
@@ -503,7 +506,7 @@ impl Feed<'_> {
             }
             RowKind::Data(warning) => {
                 if let Some(warning) = warning {
-                    self.surprises.add(warning, &origin);
+                    self.warnings.add(warning, &origin);
                 }
                 return self.data_line(text, origin, is_csv).await;
             }
@@ -535,10 +538,10 @@ impl Feed<'_> {
             self.check_csv_row(&text, &origin);
         }
         if is_csv && self.options.key_delimiter.is_some() {
-            self.surprises.look_at_unparsed_key(&text, &origin);
+            self.warnings.check_unparsed_key(&text, &origin);
         }
         if !self.options.exact {
-            self.surprises.look_at_line(&text, &origin, is_csv);
+            self.warnings.check_line(&text, &origin, is_csv);
         }
         let (record, problem) = parse_line(text, self.options);
         if let Some(problem) = problem.filter(|_| self.options.requires_key()) {
@@ -571,9 +574,9 @@ impl Feed<'_> {
             line.timestamp_ms = None;
             line.record = line.record.timestamp(now_ms);
         }
-        self.dump.line(&line, &origin, now_ms)?;
+        self.dump.check_line(&line, &origin, now_ms)?;
         self.subjects.check_ids(&line, &origin).await?;
-        match self.placed(line.record, line.partition) {
+        match self.apply_partitioning(line.record, line.partition) {
             Ok(record) => self.send(origin, record).await,
             Err(reason) => self.reject(&origin, &reason.into()),
         }
@@ -598,7 +601,7 @@ impl Feed<'_> {
     }
 
     /// Applies the options to the record of a JSON line, which may name a `partition`.
-    fn placed(&self, record: Record, partition: Option<i32>) -> Result<Record, String> {
+    fn apply_partitioning(&self, record: Record, partition: Option<i32>) -> Result<Record, String> {
         let record = with_options(record, self.options);
         if !self.options.keep_partitions {
             return Ok(record);
@@ -613,22 +616,25 @@ impl Feed<'_> {
         Ok(record.partition(partition))
     }
 
-    async fn files(&mut self) -> Result<(), Failure> {
+    async fn produce_files(&mut self) -> Result<(), Failure> {
         for path in &self.options.whole {
             let origin = Origin::File(path.display().to_string().into());
-            let (path, out, bytes_max) = (path.clone(), self.out, self.reading.bytes_max);
+            let (path, out, bytes_max) = (path.clone(), self.out, self.line_options.bytes_max);
             let (exact, encoding) = (self.options.exact, self.options.encoding);
             // A pipe may block forever, which must not keep Ctrl-C from working.
-            let read = source::spawn(move || source::whole(&path, bytes_max, exact, encoding, out));
+            let read =
+                source::spawn(move || source::read_whole(&path, bytes_max, exact, encoding, out));
             match read.await? {
                 Ok(all) => {
                     if !exact {
-                        self.surprises.look_at_file(&all, &origin);
+                        self.warnings.check_file(&all, &origin);
                     }
-                    let record = addressed(self.key(), value(all, self.options), self.options);
+                    let record = build_record(self.key(), value(all, self.options), self.options);
                     self.encode_and_send(origin, record).await?;
                 }
-                Err(bytes) => self.refused.add(&origin, &self.limit.refusal(bytes)),
+                Err(bytes) => self
+                    .refused
+                    .add(&origin, &self.limit.too_large_message(bytes)),
             }
         }
         Ok(())
@@ -644,9 +650,12 @@ impl Feed<'_> {
         let key = encode(encoders.key.as_ref(), record.key_bytes().cloned(), form);
         let value = encode(encoders.value.as_ref(), record.value_bytes().cloned(), form);
         match (key, value) {
-            (Ok(key), Ok(value)) => self.send(origin, addressed(key, value, self.options)).await,
-            (Err(why), _) => self.reject(&origin, &why.after("the key")),
-            (_, Err(why)) => self.reject(&origin, &why.after("the value")),
+            (Ok(key), Ok(value)) => {
+                self.send(origin, build_record(key, value, self.options))
+                    .await
+            }
+            (Err(why), _) => self.reject(&origin, &why.with_prefix("the key")),
+            (_, Err(why)) => self.reject(&origin, &why.with_prefix("the value")),
         }
     }
 
@@ -655,7 +664,7 @@ impl Feed<'_> {
         if let Some(check) = &mut self.key_versions {
             match check.run(&record).await {
                 Ok(None) => {}
-                Ok(Some(warning)) => self.surprises.add(warning, &origin),
+                Ok(Some(warning)) => self.warnings.add(warning, &origin),
                 Err(reason) => {
                     self.refused.add(&origin, &reason);
                     return Ok(());
@@ -673,11 +682,12 @@ impl Feed<'_> {
         match self.producer.send(&self.options.topic, record).await {
             Ok(delivery) => {
                 // Cannot fail: the collector lives as long as this sender.
-                self.handover.send((origin, delivery)).await.ok();
+                self.delivery_sender.send((origin, delivery)).await.ok();
                 Ok(())
             }
             Err(SendError::TooLarge { bytes, .. }) => {
-                self.refused.add(&origin, &self.limit.refusal(bytes));
+                self.refused
+                    .add(&origin, &self.limit.too_large_message(bytes));
                 Ok(())
             }
             Err(error @ SendError::Encode(_)) => {
@@ -701,7 +711,7 @@ fn parse_line(line: Bytes, options: &Options) -> (Record, Option<KeyProblem>) {
         }
         None => (options.key.clone().map(Bytes::from), line, None),
     };
-    (addressed(key, value(rest, options), options), problem)
+    (build_record(key, value(rest, options), options), problem)
 }
 
 fn ambiguous_quote(origin: &Origin) -> Failure {
@@ -722,7 +732,7 @@ fn value(bytes: Bytes, options: &Options) -> Option<Bytes> {
     (!options.empty_is_null || !bytes.is_empty()).then_some(bytes)
 }
 
-fn addressed(key: Option<Bytes>, value: Option<Bytes>, options: &Options) -> Record {
+fn build_record(key: Option<Bytes>, value: Option<Bytes>, options: &Options) -> Record {
     let mut record = value.map_or_else(Record::default, Record::value);
     if let Some(key) = key {
         record = record.key(key);
@@ -787,7 +797,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_value_deletes_its_key_if_that_is_wanted() {
+    fn an_empty_value_is_a_tombstone_with_empty_is_null() {
         let line = Bytes::from_static(b"k,");
         assert_eq!(
             record(line.clone(), &options(&["-K", ","])),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Format, Out, Shown, count};
+use logctl_common::output::{Format, OutputWriter, Printable, count};
 use logd_client_core::error::DeliveryError;
 use logd_client_core::{Delivery, Producer};
 use serde::Serialize;
@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 const REASONS_MAX: usize = 5;
 
 /// How long to wait for an acknowledgement before printing a note.
-const SILENCE: Duration = Duration::from_secs(3);
+const SLOW_ACK_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// Where a record comes from.
 #[derive(Clone, Debug)]
@@ -44,12 +44,12 @@ pub(super) fn stop_at(origin: &Origin, why: &str) -> Failure {
 
 /// Records that were rejected before they reached the producer.
 #[derive(Debug, Default)]
-pub(super) struct Refused {
+pub(super) struct RejectedRecords {
     count: u64,
     reasons: Vec<String>,
 }
 
-impl Refused {
+impl RejectedRecords {
     pub(super) fn add(&mut self, origin: &Origin, reason: &impl fmt::Display) {
         self.count += 1;
         if self.reasons.len() < REASONS_MAX {
@@ -59,18 +59,18 @@ impl Refused {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Stored {
+pub(super) struct DeliveryResults {
     /// The record count, first offset and last offset of each partition.
     partitions: BTreeMap<i32, (u64, Option<i64>, Option<i64>)>,
     failed: u64,
     reasons: Vec<String>,
     /// Some record failed because no broker acknowledged it in time, rather than because one
     /// rejected it.
-    silent: bool,
+    timed_out: bool,
 }
 
-impl Stored {
-    pub(super) fn add(&mut self, refused: Refused) {
+impl DeliveryResults {
+    pub(super) fn add(&mut self, refused: RejectedRecords) {
         self.failed += refused.count;
         self.reasons.extend(refused.reasons);
     }
@@ -86,16 +86,16 @@ impl Stored {
 pub(super) async fn collect(
     producer: Producer,
     mut deliveries: mpsc::Receiver<(Origin, Delivery)>,
-    patience: Duration,
+    delivery_timeout: Duration,
     mut interrupted: watch::Receiver<bool>,
-    out: Out,
-) -> Stored {
-    let mut stored = Stored::default();
+    out: OutputWriter,
+) -> DeliveryResults {
+    let mut stored = DeliveryResults::default();
     let mut reported = None;
-    let mut silence = SILENCE;
+    let mut grace = SLOW_ACK_THRESHOLD;
     while let Some((origin, mut delivery)) = deliveries.recv().await {
-        let settled = match tokio::time::timeout(silence, &mut delivery).await {
-            Ok(settled) => settled,
+        let delivered = match tokio::time::timeout(grace, &mut delivery).await {
+            Ok(delivered) => delivered,
             Err(_) => {
                 let report = async {
                     // Print the note once, and again when the first error is known.
@@ -104,27 +104,27 @@ pub(super) async fn collect(
                         if reported.replace(error.is_some()) != Some(error.is_some()) {
                             let cause = error.map(|error| format!("\n  last error: {error}"));
                             out.note(&format!(
-                                "{origin} is not acknowledged yet; retrying for up to {patience:?} (--timeout){}",
+                                "{origin} is not acknowledged yet; retrying for up to {delivery_timeout:?} (--timeout){}",
                                 cause.unwrap_or_default()
                             ));
                         }
-                        tokio::time::sleep(SILENCE).await;
+                        tokio::time::sleep(SLOW_ACK_THRESHOLD).await;
                     }
                     std::future::pending().await
                 };
                 tokio::select! {
                     biased;
-                    settled = delivery => settled,
+                    delivered = delivery => delivered,
                     never = report => never,
-                    () = is_over(&mut interrupted, silence) => {
+                    () = after_interrupt(&mut interrupted, grace) => {
                         // The remaining records have waited just as long.
-                        silence = Duration::ZERO;
+                        grace = Duration::ZERO;
                         Err(DeliveryError::Closed)
                     }
                 }
             }
         };
-        match settled {
+        match delivered {
             Ok(at) => {
                 let (count, first, last) = stored.partitions.entry(at.partition).or_default();
                 *count += 1;
@@ -133,7 +133,7 @@ pub(super) async fn collect(
             }
             Err(error) => {
                 stored.failed += 1;
-                stored.silent |= matches!(
+                stored.timed_out |= matches!(
                     error,
                     DeliveryError::Expired { .. }
                         | DeliveryError::NoProducerId(_)
@@ -149,7 +149,7 @@ pub(super) async fn collect(
 }
 
 /// Resolves once `after` has passed since the command was interrupted.
-async fn is_over(interrupted: &mut watch::Receiver<bool>, after: Duration) {
+async fn after_interrupt(interrupted: &mut watch::Receiver<bool>, after: Duration) {
     if interrupted
         .wait_for(|interrupted| *interrupted)
         .await
@@ -161,38 +161,38 @@ async fn is_over(interrupted: &mut watch::Receiver<bool>, after: Duration) {
 }
 
 #[derive(Debug, Serialize)]
-struct Summary {
+struct ProduceSummary {
     topic: String,
     stored: u64,
     failed: u64,
-    partitions: Vec<Partition>,
+    partitions: Vec<PartitionSummary>,
 }
 
 #[derive(Debug, Serialize)]
-struct Partition {
+struct PartitionSummary {
     partition: i32,
     stored: u64,
     first_offset: Option<i64>,
     last_offset: Option<i64>,
 }
 
-impl Shown for Summary {
+impl Printable for ProduceSummary {
     /// Empty, because the summary goes to stderr.
     fn table(&self) -> String {
         String::new()
     }
 }
 
-impl Summary {
-    fn of(topic: &str, stored: &Stored) -> Summary {
+impl ProduceSummary {
+    fn new(topic: &str, stored: &DeliveryResults) -> ProduceSummary {
         let partitions = stored.partitions.iter();
-        let partitions = partitions.map(|(index, (count, first, last))| Partition {
+        let partitions = partitions.map(|(index, (count, first, last))| PartitionSummary {
             partition: *index,
             stored: *count,
             first_offset: *first,
             last_offset: *last,
         });
-        Summary {
+        ProduceSummary {
             topic: topic.to_owned(),
             stored: stored.records(),
             failed: stored.failed,
@@ -201,13 +201,13 @@ impl Summary {
     }
 }
 
-pub(super) fn conclude(
-    out: Out,
+pub(super) fn report_results(
+    out: OutputWriter,
     topic: &str,
-    stored: &Stored,
+    stored: &DeliveryResults,
     fed: Result<Exit, Failure>,
 ) -> Result<Exit, Failure> {
-    let summary = Summary::of(topic, stored);
+    let summary = ProduceSummary::new(topic, stored);
     if out.format == Format::Json {
         out.show(&summary)?;
     }
@@ -220,7 +220,7 @@ pub(super) fn conclude(
     if stored.failed == 0 {
         return Ok(ended);
     }
-    let exit = match stored.silent && summary.stored == 0 {
+    let exit = match stored.timed_out && summary.stored == 0 {
         true => Exit::Unreachable,
         false => Exit::Failed,
     };
@@ -244,13 +244,13 @@ mod tests {
 
     #[test]
     fn the_summary_says_where_records_went() {
-        let mut stored = Stored::default();
+        let mut stored = DeliveryResults::default();
         stored.partitions.insert(1, (3, Some(7), Some(9)));
-        stored.add(Refused {
+        stored.add(RejectedRecords {
             count: 1,
             reasons: vec!["line 4: too long".into()],
         });
-        let text = logctl_common::output::json(&Summary::of("orders", &stored)).unwrap();
+        let text = logctl_common::output::json(&ProduceSummary::new("orders", &stored)).unwrap();
         let expected = r#"{
   "topic": "orders",
   "stored": 3,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use logctl_common::failure::{Exit, Failure};
 use logd_client_core::{Admin, ErrorCode, Record, TopicInfo};
-use logd_client_tools::inspect::partitioners::{self, Finding, Partitioner};
+use logd_client_tools::inspect::partitioners::{self, Partitioner, PartitionerCheck};
 
 pub(super) struct PlacementCheck<'a> {
     pub admin: Admin,
@@ -31,8 +31,8 @@ impl PlacementCheck<'_> {
         let key = deleted.and(record.key_bytes()).map(|key| &key[..]);
         let name = &self.topic.name;
         match partitioners::check(&self.admin, self.topic, key, self.timeout).await {
-            Ok(Finding::Fits) => Ok(()),
-            Ok(Finding::MissesKey {
+            Ok(PartitionerCheck::Fits) => Ok(()),
+            Ok(PartitionerCheck::MissesKey {
                 partitions,
                 instead,
             }) => {
@@ -47,7 +47,7 @@ impl PlacementCheck<'_> {
                 let hint = instead.map_or_else(by_partition, advice);
                 Err(Failure::new(Exit::Failed, message).hint(hint))
             }
-            Ok(Finding::Differs { instead }) => {
+            Ok(PartitionerCheck::Differs { instead }) => {
                 let unknown =
                     "partitions were added, or producers differ; pass --partitioner or -p";
                 let hint = instead.map_or_else(|| unknown.to_owned(), advice);

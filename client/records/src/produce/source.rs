@@ -7,25 +7,25 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use encoding_rs::Encoding;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::Out;
+use logctl_common::output::OutputWriter;
 use tokio::sync::oneshot;
 
 use super::Options;
-use crate::lines::Source;
+use crate::lines::LineSource;
 use crate::text::Text;
 
 /// Stands for stdin among files.
 const STDIN: &str = "-";
 
 pub(super) enum Input {
-    Lines(Source),
+    Lines(LineSource),
     /// Each of the files that the options name.
     Files,
     Tombstone,
 }
 
 /// Opens the input that the options select.
-pub(super) fn input(out: Out, options: &Options) -> Result<Input, Failure> {
+pub(super) fn input(out: OutputWriter, options: &Options) -> Result<Input, Failure> {
     match (options.tombstone, options.whole.is_empty()) {
         (true, _) => Ok(Input::Tombstone),
         (false, false) => Ok(Input::Files),
@@ -34,14 +34,14 @@ pub(super) fn input(out: Out, options: &Options) -> Result<Input, Failure> {
 }
 
 /// Lines of the file, or of stdin.
-fn lines(out: Out, options: &Options) -> Result<Source, Failure> {
+fn lines(out: OutputWriter, options: &Options) -> Result<LineSource, Failure> {
     match &options.file {
         Some(path) if path.as_os_str() != STDIN => {
             let file = open(path)?;
             // A named pipe can be read once only.
             match file.metadata() {
-                Ok(about) if about.is_file() => Ok(Source::File(file)),
-                _ => Ok(Source::Stream(Box::new(file))),
+                Ok(metadata) if metadata.is_file() => Ok(LineSource::File(file)),
+                _ => Ok(LineSource::Stream(Box::new(file))),
             }
         }
         _ => {
@@ -55,25 +55,27 @@ fn lines(out: Out, options: &Options) -> Result<Source, Failure> {
 
 /// Stdin, as a regular file if the shell has redirected it from one.
 #[cfg(unix)]
-fn stdin() -> Source {
+fn stdin() -> LineSource {
     use std::os::fd::AsFd;
     let file = io::stdin().as_fd().try_clone_to_owned().map(File::from);
     match file {
-        Ok(file) if file.metadata().is_ok_and(|about| about.is_file()) => Source::File(file),
-        _ => Source::Stream(Box::new(io::stdin())),
+        Ok(file) if file.metadata().is_ok_and(|metadata| metadata.is_file()) => {
+            LineSource::File(file)
+        }
+        _ => LineSource::Stream(Box::new(io::stdin())),
     }
 }
 
 #[cfg(not(unix))]
-fn stdin() -> Source {
-    Source::Stream(Box::new(io::stdin()))
+fn stdin() -> LineSource {
+    LineSource::Stream(Box::new(io::stdin()))
 }
 
 fn open(path: &Path) -> Result<File, Failure> {
     let shown = path.display();
     let file =
         File::open(path).map_err(|error| Failure::io(&format!("cannot read {shown}"), &error))?;
-    if file.metadata().is_ok_and(|about| about.is_dir()) {
+    if file.metadata().is_ok_and(|metadata| metadata.is_dir()) {
         let failure = Failure::usage(format!("{shown} is a directory"));
         return Err(failure.hint(format!(
             "use --whole {shown}/* to produce each file as one record"
@@ -103,12 +105,12 @@ pub(super) async fn spawn<T: Send + 'static>(
 }
 
 /// Reads a whole file. The inner error is its size, if that exceeds `bytes_max`.
-pub(super) fn whole(
+pub(super) fn read_whole(
     path: &Path,
     bytes_max: usize,
     exact: bool,
     encoding: Option<&'static Encoding>,
-    out: Out,
+    out: OutputWriter,
 ) -> Result<Result<Bytes, usize>, Failure> {
     let source: Box<dyn Read> = match path.as_os_str() == STDIN {
         true => Box::new(io::stdin()),
@@ -127,7 +129,7 @@ pub(super) fn whole(
     if all.len() <= bytes_max {
         return Ok(Ok(all.into()));
     }
-    let bytes = path.metadata().map_or(0, |about| about.len());
+    let bytes = path.metadata().map_or(0, |metadata| metadata.len());
     Ok(Err(usize::try_from(bytes)
         .unwrap_or(usize::MAX)
         .max(all.len())))

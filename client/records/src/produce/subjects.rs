@@ -116,7 +116,8 @@ impl<'a> SubjectCheck<'a> {
             return Ok(());
         }
         for (part, bytes) in parts(&line.record) {
-            let id = logd_schemas::schema_id(bytes).filter(|_| self.encoders.of(part).is_none());
+            let id =
+                logd_schemas::schema_id(bytes).filter(|_| self.encoders.for_part(part).is_none());
             let Some(id) = id else {
                 continue;
             };
@@ -129,7 +130,7 @@ impl<'a> SubjectCheck<'a> {
                         && self.without_hash.len() < IDS_WITHOUT_HASH_MAX
                         && self.without_hash.insert((part, id)) =>
                 {
-                    Box::pin(self.judge_by_use(part, id, bytes, source)).await
+                    Box::pin(self.compare_by_usage(part, id, bytes, source)).await
                 }
                 _ => None,
             };
@@ -149,7 +150,7 @@ impl<'a> SubjectCheck<'a> {
                 Ok(registry) => schema_hash(&registry, id, &part.subject(&self.topic.name)).await,
                 Err(error) => Err(error),
             },
-            Err(Failure::Told { message, .. }) => Err(Error::Unreachable(message)),
+            Err(Failure::Reported { message, .. }) => Err(Error::Unreachable(message)),
             Err(Failure::ClosedPipe) => Err(Error::Unreachable("a pipe is closed".to_owned())),
         };
         match own {
@@ -167,7 +168,7 @@ impl<'a> SubjectCheck<'a> {
 
     /// Without a hash, a schema is taken to be a different one if it belongs only to other topics,
     /// or cannot decode the bytes.
-    async fn judge_by_use(
+    async fn compare_by_usage(
         &mut self,
         part: Part,
         id: u32,

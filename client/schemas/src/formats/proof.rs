@@ -20,7 +20,7 @@ const ENTRY_STEPS: usize = 8;
 /// A longer path loses its start.
 const PATH_BYTES_MAX: usize = 200;
 
-struct State {
+struct GoalState {
     goal: Goal,
     is_refuted: bool,
     requirements: Range<usize>,
@@ -42,7 +42,7 @@ struct Requirement<'a> {
 #[derive(Default)]
 pub(super) struct Proof<'a> {
     indexes: HashMap<Goal, usize>,
-    states: Vec<State>,
+    states: Vec<GoalState>,
     requirements: Vec<Requirement<'a>>,
     /// The requirements that need another alternative.
     unsupported: Vec<usize>,
@@ -114,7 +114,7 @@ impl<'a> Proof<'a> {
         }
         self.spend(ENTRY_STEPS);
         self.indexes.insert(goal, self.states.len());
-        self.states.push(State {
+        self.states.push(GoalState {
             goal,
             is_refuted: false,
             requirements: 0..0,

@@ -63,7 +63,7 @@ impl Resource {
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Document {
+pub(super) struct SchemaResponse {
     #[serde(rename = "schema")]
     pub text: String,
     /// Only in the response for a subject.
@@ -72,7 +72,7 @@ pub(super) struct Document {
     subject: Option<String>,
     #[serde(rename = "schemaType")]
     format: Option<String>,
-    references: Option<Vec<Link>>,
+    references: Option<Vec<SchemaReference>>,
     #[serde(rename = "ruleSet", default)]
     rule_set: serde_json::Value,
     /// The size of the response.
@@ -81,16 +81,16 @@ pub(super) struct Document {
 }
 
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Link {
+pub(super) struct SchemaReference {
     pub name: String,
     pub subject: String,
     /// -1 is the latest.
     version: i64,
 }
 
-impl Link {
+impl SchemaReference {
     /// A subject without a context is in the context of the subject that refers to it.
-    pub fn within(&self, parent: &str) -> Link {
+    pub fn within(&self, parent: &str) -> SchemaReference {
         let mut link = self.clone();
         if let (None, Some(context)) = (context(&self.subject), context(parent)) {
             link.subject = format!(":.{context}:{}", self.subject);
@@ -111,9 +111,9 @@ fn context(subject: &str) -> Option<&str> {
     Some(subject.strip_prefix(":.")?.split_once(':')?.0)
 }
 
-impl Document {
+impl SchemaResponse {
     /// `requested` is the subject by which the document was requested.
-    pub fn links(&self, requested: &str) -> Vec<Link> {
+    pub fn links(&self, requested: &str) -> Vec<SchemaReference> {
         let own = self.subject.as_deref().filter(|own| context(own).is_some());
         let subject = own.unwrap_or(requested);
         Vec::from_iter(
@@ -152,10 +152,10 @@ impl Document {
     }
 }
 
-pub(super) struct Api(pub Box<dyn RegistrySource>);
+pub(super) struct RegistryApi(pub Box<dyn RegistrySource>);
 
-impl Api {
-    pub async fn get(&self, resource: &Resource) -> Result<Document, Error> {
+impl RegistryApi {
+    pub async fn get(&self, resource: &Resource) -> Result<SchemaResponse, Error> {
         let response = self.0.get(&resource.path()).await;
         let response = response.map_err(|error| match error {
             Error::Invalid(why) => Error::invalid(format!("cannot use {resource}: {why}")),
@@ -165,7 +165,7 @@ impl Api {
             return Err(self.failure(resource, &response));
         }
         let document = serde_json::from_slice(&response.body).map_err(|_| self.not_a_registry())?;
-        Ok(Document {
+        Ok(SchemaResponse {
             bytes: response.body.len(),
             ..document
         })

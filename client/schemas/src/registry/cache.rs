@@ -1,6 +1,5 @@
 //! A bounded map that evicts what was least recently used.
 
-use lru::LruCache;
 use std::hash::Hash;
 
 const ENTRIES_MAX: usize = 1_000;
@@ -8,20 +7,20 @@ const ENTRIES_MAX: usize = 1_000;
 /// Counts the text of schemas. A compiled schema takes several times as much.
 const BYTES_MAX: usize = 16 << 20;
 
-pub(super) struct Cache<K, V> {
+pub(super) struct LruCache<K, V> {
     /// Each value with its size.
-    entries: LruCache<K, (V, usize)>,
+    entries: lru::LruCache<K, (V, usize)>,
 }
 
-impl<K: Hash + Eq, V> Default for Cache<K, V> {
+impl<K: Hash + Eq, V> Default for LruCache<K, V> {
     fn default() -> Self {
-        Cache {
-            entries: LruCache::unbounded(),
+        LruCache {
+            entries: lru::LruCache::unbounded(),
         }
     }
 }
 
-impl<K: Hash + Eq, V: Clone> Cache<K, V> {
+impl<K: Hash + Eq, V: Clone> LruCache<K, V> {
     pub fn get(&mut self, key: &K) -> Option<V> {
         self.entries.get(key).map(|(value, _)| value.clone())
     }

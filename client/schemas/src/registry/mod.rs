@@ -17,8 +17,8 @@ use crate::codec::{Decoder, NO_FORMATS};
 use crate::error::{Error, one_line};
 use crate::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use crate::schema::{Format, Reference, Schema};
-use api::{Api, Document, Link, Resource};
-use cache::Cache;
+use api::{RegistryApi, Resource, SchemaReference, SchemaResponse};
+use cache::LruCache;
 
 pub use credentials::Credentials;
 pub use transport::{
@@ -37,7 +37,7 @@ type Existence = (Result<bool, Error>, Instant);
 /// An ID, and the subject of the keys or values that have it.
 type SchemaKey = (u32, String);
 
-type Decoders = Mutex<Cache<SchemaKey, Arc<Decoder>>>;
+type Decoders = Mutex<LruCache<SchemaKey, Arc<Decoder>>>;
 
 /// Decoders that several clients share. The key is the whole text of a schema and its references, so a client finds
 /// only what the registry has let it read.
@@ -45,16 +45,16 @@ type Decoders = Mutex<Cache<SchemaKey, Arc<Decoder>>>;
 pub struct SharedDecoders(Arc<Decoders>);
 
 pub struct Registry {
-    api: Api,
+    api: RegistryApi,
     shared: Option<SharedDecoders>,
     timeout: Duration,
     decoders: Decoders,
     /// Separate from the decoders, so that binary data that only looks like a prefix evicts none of
     /// them.
-    failures: Mutex<Cache<SchemaKey, (Error, Instant)>>,
-    subjects: Mutex<Cache<String, Existence>>,
+    failures: Mutex<LruCache<SchemaKey, (Error, Instant)>>,
+    subjects: Mutex<LruCache<String, Existence>>,
     /// The schemas that others refer to. Locked during a fetch, so that concurrent callers share its result.
-    referenced: tokio::sync::Mutex<Cache<Resource, Arc<Document>>>,
+    referenced: tokio::sync::Mutex<LruCache<Resource, Arc<SchemaResponse>>>,
 }
 
 impl Registry {
@@ -74,7 +74,7 @@ impl Registry {
     ) -> Registry {
         Registry {
             timeout,
-            api: Api(source),
+            api: RegistryApi(source),
             shared,
             decoders: Mutex::default(),
             failures: Mutex::default(),
@@ -197,7 +197,7 @@ impl Registry {
             let document = self.fetch(&resource, deadline).await?;
             let id = document.id.ok_or_else(|| self.api.not_a_registry())?;
             let mut schema = document.schema(id)?;
-            let referenced = &mut Cache::default();
+            let referenced = &mut LruCache::default();
             self.resolve(document.links(subject), &mut schema, referenced, deadline)
                 .await?;
             Ok((schema, document.has_write_rules()))
@@ -210,14 +210,19 @@ impl Registry {
             let deadline = Instant::now() + self.timeout;
             let document = self.fetch_id(id, subject, deadline).await?;
             let mut schema = document.schema(id)?;
-            let referenced = &mut Cache::default();
+            let referenced = &mut LruCache::default();
             self.resolve(document.links(subject), &mut schema, referenced, deadline)
                 .await?;
             Ok(schema)
         })
     }
 
-    async fn fetch_id(&self, id: u32, subject: &str, deadline: Instant) -> Result<Document, Error> {
+    async fn fetch_id(
+        &self,
+        id: u32,
+        subject: &str,
+        deadline: Instant,
+    ) -> Result<SchemaResponse, Error> {
         let by_id = |subject| Resource::Id { id, subject };
         match self.fetch(&by_id(Some(subject.to_owned())), deadline).await {
             // Subjects can be named after their records, and some registries then refuse the topic's.
@@ -238,7 +243,7 @@ impl Registry {
         &self,
         id: u32,
         subject: &str,
-        referenced: &mut Cache<Resource, Arc<Document>>,
+        referenced: &mut LruCache<Resource, Arc<SchemaResponse>>,
         deadline: Instant,
     ) -> Result<(Arc<Decoder>, usize), Error> {
         let document = self.fetch_id(id, subject, deadline).await?;
@@ -272,9 +277,9 @@ impl Registry {
     /// Adds the `pending` references, and all that they refer to.
     async fn resolve(
         &self,
-        mut pending: Vec<Link>,
+        mut pending: Vec<SchemaReference>,
         schema: &mut Schema,
-        referenced: &mut Cache<Resource, Arc<Document>>,
+        referenced: &mut LruCache<Resource, Arc<SchemaResponse>>,
         deadline: Instant,
     ) -> Result<(), Error> {
         let name = schema.describe();
@@ -316,7 +321,7 @@ impl Registry {
     }
 
     /// Retries while the registry is unreachable.
-    async fn fetch(&self, resource: &Resource, deadline: Instant) -> Result<Document, Error> {
+    async fn fetch(&self, resource: &Resource, deadline: Instant) -> Result<SchemaResponse, Error> {
         let mut last_failure = None;
         let retrying = async {
             loop {

@@ -148,7 +148,7 @@ impl Generator {
 }
 
 /// Returns the parsed schema, and whether the validator accepts each value.
-fn judge(json: &Value, values: &[Value]) -> (ParsedSchema, Vec<bool>) {
+fn parse_and_validate(json: &Value, values: &[Value]) -> (ParsedSchema, Vec<bool>) {
     let json = json!({"$schema": "https://json-schema.org/draft/2020-12/schema", "allOf": [json]});
     let parsed = ParsedSchema::parse(&schema(Format::JsonSchema, &json.to_string(), &[])).unwrap();
     let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
@@ -172,7 +172,7 @@ fn a_compatible_reader_accepts_what_the_writer_does() {
         let values = Vec::from_iter((0..100).map(|_| generator.value(2)));
         let (mut json, mut versions) = (generator.schema(2), Vec::new());
         for _ in 0..6 {
-            versions.push((json.clone(), judge(&json, &values)));
+            versions.push((json.clone(), parse_and_validate(&json, &values)));
             generator.change(&mut json);
         }
         for (reader_json, (reader, read)) in &versions {

@@ -177,11 +177,11 @@ async fn a_refusal_says_what_to_check_and_is_not_cached() {
 async fn a_failing_registry_is_asked_again_until_the_timeout() {
     let stub = StubRegistry::start();
     stub.respond("/schemas/ids/1", "503 Service Unavailable", "");
-    let impatient = Registry::new(RegistrySettings {
+    let short_timeout = Registry::new(RegistrySettings {
         timeout: Duration::from_millis(50),
         ..settings(&stub.url())
     });
-    let error = impatient
+    let error = short_timeout
         .unwrap()
         .decoder(1, "t-value")
         .await

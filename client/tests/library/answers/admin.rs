@@ -10,12 +10,12 @@ use logd_proto::messages::delete_topics_response::DeletableTopicResult;
 use logd_proto::messages::{CreateTopicsResponse, DeleteTopicsResponse};
 
 use crate::answers::builder;
-use crate::answers::stub::{Said, Stub};
+use crate::answers::stub::{Stub, StubAction};
 
 /// A broker that closes the connection at the first change, and rejects later ones as already
 /// applied.
-fn forgetful() -> Stub {
-    let asked = AtomicUsize::new(0);
+fn broker_losing_first_response() -> Stub {
+    let requests = AtomicUsize::new(0);
     Stub::start(move |request, _| {
         let refusal: Response = match request {
             Request::CreateTopics(_) => message!(CreateTopicsResponse {
@@ -32,30 +32,30 @@ fn forgetful() -> Stub {
                 })],
             })
             .into(),
-            _ => return Said::Usual,
+            _ => return StubAction::Default,
         };
-        match asked.fetch_add(1, Ordering::SeqCst) {
-            0 => Said::HungUp,
-            _ => Said::This(refusal),
+        match requests.fetch_add(1, Ordering::SeqCst) {
+            0 => StubAction::Disconnect,
+            _ => StubAction::Respond(refusal),
         }
     })
 }
 
 #[tokio::test]
-async fn a_topic_is_made_or_deleted_although_the_first_answer_was_lost() {
-    let admin = builder(&forgetful()).build().admin();
+async fn a_topic_is_created_or_deleted_although_the_first_response_was_lost() {
+    let admin = builder(&broker_losing_first_response()).build().admin();
     let topic = NewTopic::new("t").partitions(1);
     let made = admin.create_topic(&topic).await.expect("it was made");
     assert_eq!((made.name.as_str(), made.partitions), ("t", 1));
     let again = admin.create_topic(&topic).await.expect_err("it is there");
     assert_eq!(again.kafka_code(), Some(ErrorCode::TopicAlreadyExists));
 
-    let admin = builder(&forgetful()).build().admin();
+    let admin = builder(&broker_losing_first_response()).build().admin();
     let other = NewTopic::new("t").partitions(2);
     let other = admin.create_topic(&other).await.expect_err("not this one");
     assert_eq!(other.kafka_code(), Some(ErrorCode::TopicAlreadyExists));
 
-    let admin = builder(&forgetful()).build().admin();
+    let admin = builder(&broker_losing_first_response()).build().admin();
     admin.delete_topic("t").await.expect("it was deleted");
     admin.delete_topic("t").await.expect_err("it is not there");
 }

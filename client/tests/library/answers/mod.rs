@@ -14,13 +14,13 @@ use logd_client::{Client, ClientBuilder, RetryPolicy};
 use stub::Stub;
 
 /// How long a test waits for anything.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn builder(broker: &Stub) -> ClientBuilder {
-    Client::builder([&broker.address]).retry(RetryPolicy::until(PATIENCE))
+    Client::builder([&broker.address]).retry(RetryPolicy::until(TEST_TIMEOUT))
 }
 
-async fn in_time<T>(what: impl Future<Output = T>) -> T {
-    let done = tokio::time::timeout(PATIENCE, what).await;
+async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
+    let done = tokio::time::timeout(TEST_TIMEOUT, what).await;
     done.expect("it does not last for ever")
 }

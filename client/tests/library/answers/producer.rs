@@ -11,12 +11,12 @@ use logd_proto::message;
 use logd_proto::messages::InitProducerIdResponse;
 use logd_proto::record_batch::BatchHeader;
 
-use crate::answers::stub::{Said, Stub, metadata};
-use crate::answers::{PATIENCE, builder, in_time};
+use crate::answers::stub::{Stub, StubAction, metadata};
+use crate::answers::{TEST_TIMEOUT, builder, with_timeout};
 
 #[tokio::test]
-async fn times_may_be_as_long_as_can_be_said() {
-    let broker = Stub::start(|_, _| Said::Usual);
+async fn maximal_timeouts_do_not_overflow() {
+    let broker = Stub::start(|_, _| StubAction::Default);
     let client = Client::builder([&broker.address])
         .connect_timeout(Duration::MAX)
         .request_timeout(Duration::MAX)
@@ -27,37 +27,37 @@ async fn times_may_be_as_long_as_can_be_said() {
         .linger(Duration::MAX)
         .retry(RetryPolicy::until(Duration::MAX))
         .build();
-    let sent = in_time(producer.send("t", Record::value("1"))).await;
-    in_time(producer.flush()).await;
-    let stored = in_time(sent.expect("it is taken")).await;
+    let sent = with_timeout(producer.send("t", Record::value("1"))).await;
+    with_timeout(producer.flush()).await;
+    let stored = with_timeout(sent.expect("it is taken")).await;
     stored.expect("a flush ends the lingering");
-    assert_eq!(in_time(producer.close()).await.undelivered, 0);
+    assert_eq!(with_timeout(producer.close()).await.undelivered, 0);
 }
 
 #[test]
 fn records_whose_runtime_ends_are_given_up_and_counted() {
-    let broker = Stub::start(|_, _| Said::Usual);
+    let broker = Stub::start(|_, _| StubAction::Default);
     let first = tokio::runtime::Runtime::new().expect("a runtime");
     let (producer, sent) = first.block_on(async {
         let producer = Client::builder([&broker.address]).build().producer();
-        let producer = producer.linger(PATIENCE).build();
+        let producer = producer.linger(TEST_TIMEOUT).build();
         let sent = producer.send("t", Record::value("1")).await;
         (producer, sent.expect("it is taken"))
     });
     drop(first);
     let second = tokio::runtime::Runtime::new().expect("another one");
     second.block_on(async {
-        let lost = in_time(sent).await.expect_err("nobody sends it");
+        let lost = with_timeout(sent).await.expect_err("nobody sends it");
         assert!(matches!(lost, DeliveryError::Closed), "{lost}");
-        let refused = in_time(producer.send("t", Record::value("2"))).await;
+        let refused = with_timeout(producer.send("t", Record::value("2"))).await;
         assert!(matches!(refused, Err(SendError::Closed)), "{refused:?}");
-        assert_eq!(in_time(producer.close()).await.undelivered, 1);
+        assert_eq!(with_timeout(producer.close()).await.undelivered, 1);
     });
 }
 
 async fn stored_in(producer: &Producer) -> i32 {
     let sent = producer.send("t", Record::value(vec![0; 100])).await;
-    let stored = in_time(sent.expect("it is taken")).await;
+    let stored = with_timeout(sent.expect("it is taken")).await;
     stored.expect("it is stored").partition
 }
 
@@ -68,9 +68,9 @@ async fn records_without_a_key_wait_for_no_leader() {
     let broker = Stub::start(move |request, own| match request {
         Request::Metadata(_) => {
             let first = if back.load(Ordering::SeqCst) { 1 } else { -1 };
-            Said::This(metadata(&[own], Some("t"), &[first, 1, 1]).into())
+            StubAction::Respond(metadata(&[own], Some("t"), &[first, 1, 1]).into())
         }
-        _ => Said::Usual,
+        _ => StubAction::Default,
     });
     let producer = builder(&broker).build().producer();
     let producer = producer.batch_bytes(100).build();
@@ -78,18 +78,18 @@ async fn records_without_a_key_wait_for_no_leader() {
         assert_ne!(stored_in(&producer).await, 0);
     }
     is_back.store(true, Ordering::SeqCst);
-    in_time(async { while stored_in(&producer).await != 0 {} }).await;
+    with_timeout(async { while stored_in(&producer).await != 0 {} }).await;
 }
 
 /// A broker that rejects the first `n` InitProducerId requests.
 fn without_ids_until(n: usize) -> Stub {
-    let asked = AtomicUsize::new(0);
+    let requests = AtomicUsize::new(0);
     Stub::start(move |request, _| match request {
-        Request::InitProducerId(_) if asked.fetch_add(1, Ordering::SeqCst) < n => {
+        Request::InitProducerId(_) if requests.fetch_add(1, Ordering::SeqCst) < n => {
             let error_code = ErrorCode::CoordinatorLoadInProgress.code();
-            Said::This(message!(InitProducerIdResponse { error_code }).into())
+            StubAction::Respond(message!(InitProducerIdResponse { error_code }).into())
         }
-        _ => Said::Usual,
+        _ => StubAction::Default,
     })
 }
 
@@ -115,33 +115,33 @@ async fn a_producer_id_is_waited_for_as_long_as_the_producer_tries() {
         }
     };
     let code = ErrorCode::CoordinatorLoadInProgress;
-    assert_eq!(in_time(refused).await.kafka_code(), Some(code));
+    assert_eq!(with_timeout(refused).await.kafka_code(), Some(code));
 }
 
 #[tokio::test]
 async fn the_delivery_timeout_holds_while_a_request_is_unanswered() {
-    let (sends, mut heard) = tokio::sync::mpsc::unbounded_channel();
+    let (sends, mut received) = tokio::sync::mpsc::unbounded_channel();
     let broker = Stub::start(move |request, _| match request {
         Request::Produce(produced) => {
             let batch = produced.topics[0].partitions[0].records.as_ref().unwrap();
             sends.send(BatchHeader::parse(batch).unwrap()).ok();
-            Said::Nothing
+            StubAction::Hang
         }
-        _ => Said::Usual,
+        _ => StubAction::Default,
     });
     let client = builder(&broker).request_timeout(Duration::MAX).build();
     let producer = client
         .producer()
         .retry(RetryPolicy::until(Duration::from_millis(500)))
         .build();
-    in_time(async {
-        while heard.len() < 2 {
+    with_timeout(async {
+        while received.len() < 2 {
             let sent = producer.send("t", Record::value("1")).await.unwrap();
             assert!(matches!(sent.await, Err(DeliveryError::Expired { .. })));
         }
     })
     .await;
-    let [first, second] = [(); 2].map(|()| heard.try_recv().unwrap());
+    let [first, second] = [(); 2].map(|()| received.try_recv().unwrap());
     assert!(
         second.producer_epoch > first.producer_epoch,
         "the expired batch is fenced"
@@ -155,9 +155,9 @@ async fn an_added_partition_is_found_and_new_producers_start_anywhere() {
     let broker = Stub::start(move |request, own| match request {
         Request::Metadata(_) => {
             let leaders = vec![1; count.swap(2, Ordering::SeqCst)];
-            Said::This(metadata(&[own], Some("t"), &leaders).into())
+            StubAction::Respond(metadata(&[own], Some("t"), &leaders).into())
         }
-        _ => Said::Usual,
+        _ => StubAction::Default,
     });
     let client = builder(&broker).build();
     let producer = client.producer().build();
@@ -165,6 +165,7 @@ async fn an_added_partition_is_found_and_new_producers_start_anywhere() {
     let sent = producer.send("t", Record::value("1").partition(1)).await;
     assert_eq!(sent.unwrap().await.unwrap().partition, 1);
     for partition in [0, 1] {
-        in_time(async { while stored_in(&client.producer().build()).await != partition {} }).await;
+        with_timeout(async { while stored_in(&client.producer().build()).await != partition {} })
+            .await;
     }
 }

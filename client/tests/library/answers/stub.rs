@@ -20,18 +20,18 @@ use logd_proto::messages::{
 use logd_proto::produce::{ProducePartitionResponse, ProduceResponse, ProduceTopicResponse};
 
 /// How the stub responds to a request.
-pub enum Said {
+pub enum StubAction {
     /// The response of a healthy broker.
-    Usual,
-    This(Response),
+    Default,
+    Respond(Response),
     /// No response; the connection stays open.
-    Nothing,
+    Hang,
     /// No response; the connection is closed.
-    HungUp,
+    Disconnect,
 }
 
 /// Takes the request and the stub's own address.
-type Script = dyn Fn(&Request, &str) -> Said + Send + Sync;
+type Script = dyn Fn(&Request, &str) -> StubAction + Send + Sync;
 
 /// Answers for as long as the test's process lives.
 pub struct Stub {
@@ -39,7 +39,7 @@ pub struct Stub {
 }
 
 impl Stub {
-    pub fn start(script: impl Fn(&Request, &str) -> Said + Send + Sync + 'static) -> Stub {
+    pub fn start(script: impl Fn(&Request, &str) -> StubAction + Send + Sync + 'static) -> Stub {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         let stub = Stub {
@@ -66,28 +66,28 @@ fn serve(mut stream: TcpStream, address: &str, script: &Script) -> Option<()> {
         let (header, body) = split_request(Bytes::from(frame)).expect("a request");
         let request = Request::decode(header.api, header.version, body).expect("a request");
         let response = match script(&request, address) {
-            Said::Usual => usual(address, request),
-            Said::This(response) => response,
-            Said::Nothing => continue,
-            Said::HungUp => return None,
+            StubAction::Default => default_response(address, request),
+            StubAction::Respond(response) => response,
+            StubAction::Hang => continue,
+            StubAction::Disconnect => return None,
         };
-        let answer = response.encode(header.version, header.correlation_id);
-        let answer = answer.expect("an answer").to_bytes();
-        stream.write_all(&answer).ok()?;
+        let encoded = response.encode(header.version, header.correlation_id);
+        let encoded = encoded.expect("an answer").to_bytes();
+        stream.write_all(&encoded).ok()?;
     }
 }
 
-fn usual(address: &str, request: Request) -> Response {
+fn default_response(address: &str, request: Request) -> Response {
     match request {
         Request::ApiVersions(_) => versions(2).into(),
-        Request::Metadata(wanted) => {
-            let topics = wanted.topics.unwrap_or_default().into_iter();
+        Request::Metadata(metadata_request) => {
+            let topics = metadata_request.topics.unwrap_or_default().into_iter();
             let name = topics.filter_map(|topic| topic.name).next();
             let name = name.map(|name| name.to_string());
             metadata(&[address], name.as_deref(), &[1]).into()
         }
         Request::FindCoordinator(_) => {
-            let (host, port) = parts(address);
+            let (host, port) = host_and_port(address);
             message!(FindCoordinatorResponse {
                 node_id: 1,
                 host: host.into(),
@@ -137,7 +137,7 @@ pub fn versions(transactions: i16) -> ApiVersionsResponse {
 /// Brokers, numbered from 1, and the leader of each partition of a topic, -1 for none.
 pub fn metadata(brokers: &[&str], topic: Option<&str>, leaders: &[i32]) -> MetadataResponse {
     let brokers = brokers.iter().zip(1..).map(|(address, node_id)| {
-        let (host, port) = parts(address);
+        let (host, port) = host_and_port(address);
         message!(MetadataResponseBroker {
             node_id,
             host: host.into(),
@@ -164,7 +164,7 @@ pub fn metadata(brokers: &[&str], topic: Option<&str>, leaders: &[i32]) -> Metad
     })
 }
 
-fn parts(address: &str) -> (String, i32) {
+fn host_and_port(address: &str) -> (String, i32) {
     let (host, port) = address.rsplit_once(':').expect("an address");
     (host.to_owned(), port.parse().expect("a port"))
 }

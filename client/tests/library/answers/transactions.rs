@@ -9,8 +9,8 @@ use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
 use logd_proto::messages::{EndTxnResponse, FindCoordinatorResponse};
 
-use crate::answers::stub::{Said, Stub, versions};
-use crate::answers::{builder, in_time};
+use crate::answers::stub::{Stub, StubAction, versions};
+use crate::answers::{builder, with_timeout};
 
 fn no_coordinator() -> Response {
     let error_code = ErrorCode::CoordinatorNotAvailable.code();
@@ -19,21 +19,21 @@ fn no_coordinator() -> Response {
 
 /// Commits a record with a coordinator that fails after handling EndTxn with `on_end_txn`, or
 /// before the commit if that is `None`.
-async fn committed_badly(last_words: Option<fn() -> Said>) -> TransactionError {
+async fn failed_commit(on_end_txn: Option<fn() -> StubAction>) -> TransactionError {
     let is_gone = AtomicBool::new(false);
     let broker = Stub::start(move |request, _| match request {
         Request::Produce(_) => {
-            is_gone.fetch_or(last_words.is_none(), Ordering::SeqCst);
-            Said::Usual
+            is_gone.fetch_or(on_end_txn.is_none(), Ordering::SeqCst);
+            StubAction::Default
         }
         Request::EndTxn(_) => {
             is_gone.store(true, Ordering::SeqCst);
-            last_words.map_or(Said::HungUp, |say| say())
+            on_end_txn.map_or(StubAction::Disconnect, |action| action())
         }
         Request::FindCoordinator(_) if is_gone.load(Ordering::SeqCst) => {
-            Said::This(no_coordinator())
+            StubAction::Respond(no_coordinator())
         }
-        _ => Said::Usual,
+        _ => StubAction::Default,
     });
     let briefly = RetryPolicy::until(Duration::from_secs(1));
     let client = builder(&broker).retry(briefly).build();
@@ -46,42 +46,44 @@ async fn committed_badly(last_words: Option<fn() -> Said>) -> TransactionError {
 }
 
 #[tokio::test]
-async fn a_commit_that_may_have_happened_is_uncertain_whatever_is_said_later() {
+async fn a_commit_that_may_have_happened_stays_uncertain_after_later_errors() {
     // A coordinator that is replaced during the commit returns NOT_COORDINATOR.
     let replaced = || {
         let error_code = ErrorCode::NotCoordinator.code();
-        Said::This(message!(EndTxnResponse { error_code }).into())
+        StubAction::Respond(message!(EndTxnResponse { error_code }).into())
     };
-    for last_words in [|| Said::HungUp, replaced] {
-        let error = committed_badly(Some(last_words)).await;
+    for on_end_txn in [|| StubAction::Disconnect, replaced] {
+        let error = failed_commit(Some(on_end_txn)).await;
         assert!(error.is_uncertain(), "{error}");
     }
-    let error = committed_badly(None).await;
+    let error = failed_commit(None).await;
     assert!(!error.is_uncertain(), "it was never sent: {error}");
 }
 
 #[tokio::test]
 async fn a_cluster_that_has_just_begun_is_waited_for() {
-    let asked = AtomicUsize::new(0);
+    let lookups = AtomicUsize::new(0);
     let broker = Stub::start(move |request, _| match request {
         Request::ApiVersions(_) => {
-            let is_ready = asked.load(Ordering::SeqCst) > 1;
-            Said::This(versions(if is_ready { 2 } else { 0 }).into())
+            let is_ready = lookups.load(Ordering::SeqCst) > 1;
+            StubAction::Respond(versions(if is_ready { 2 } else { 0 }).into())
         }
-        Request::FindCoordinator(_) if asked.fetch_add(1, Ordering::SeqCst) < 2 => {
-            Said::This(no_coordinator())
+        Request::FindCoordinator(_) if lookups.fetch_add(1, Ordering::SeqCst) < 2 => {
+            StubAction::Respond(no_coordinator())
         }
-        _ => Said::Usual,
+        _ => StubAction::Default,
     });
     let producer = builder(&broker).build().producer().transactional("till");
-    in_time(producer.build()).await.expect("a producer");
+    with_timeout(producer.build()).await.expect("a producer");
 
     let old = Stub::start(|request, _| match request {
-        Request::ApiVersions(_) => Said::This(versions(1).into()),
-        _ => Said::Usual,
+        Request::ApiVersions(_) => StubAction::Respond(versions(1).into()),
+        _ => StubAction::Default,
     });
     let producer = builder(&old).build().producer().transactional("till");
-    let refused = in_time(producer.build()).await.expect_err("it is too old");
+    let refused = with_timeout(producer.build())
+        .await
+        .expect_err("it is too old");
     assert!(
         matches!(refused, TransactionError::Unsupported),
         "{refused}"
@@ -92,7 +94,7 @@ async fn a_cluster_that_has_just_begun_is_waited_for() {
 fn nothing_is_committed_when_the_sending_task_is_gone() {
     let broker = Stub::start(|request, _| match request {
         Request::EndTxn(end) if end.committed => panic!("nothing was sent"),
-        _ => Said::Usual,
+        _ => StubAction::Default,
     });
     // Connections of a runtime that has ended do not answer.
     let client = builder(&broker)
@@ -105,9 +107,9 @@ fn nothing_is_committed_when_the_sending_task_is_gone() {
     let second = tokio::runtime::Runtime::new().expect("another one");
     second.block_on(async {
         let transaction = producer.begin().await.expect("a transaction");
-        let refused = in_time(transaction.send("pay", Record::value("7"))).await;
+        let refused = with_timeout(transaction.send("pay", Record::value("7"))).await;
         assert!(matches!(refused, Err(SendError::Closed)), "{refused:?}");
-        let error = in_time(transaction.commit()).await;
+        let error = with_timeout(transaction.commit()).await;
         let error = error.expect_err("the record is missing");
         assert!(matches!(error, TransactionError::Aborted(_)), "{error}");
     });
@@ -120,14 +122,14 @@ async fn a_dropped_transaction_aborts_itself_and_no_later_one() {
         if let Request::EndTxn(end) = request {
             ends.send(end.committed).unwrap();
         }
-        Said::Usual
+        StubAction::Default
     });
     let producer = builder(&broker).build().producer().transactional("till");
     let mut producer = producer.build().await.unwrap();
     let dropped = producer.begin().await.unwrap();
     drop(dropped.send("pay", Record::value("1")).await.unwrap());
     drop(dropped);
-    assert_eq!(in_time(ended.recv()).await, Some(false));
+    assert_eq!(with_timeout(ended.recv()).await, Some(false));
 
     let later = {
         let _dropped_late = producer.begin().await.unwrap();
@@ -143,8 +145,8 @@ async fn a_dropped_transaction_aborts_itself_and_no_later_one() {
 async fn an_expired_transactional_id_is_reported_as_fatal() {
     let error_code = ErrorCode::InvalidProducerIdMapping.code();
     let broker = Stub::start(move |request, _| match request {
-        Request::EndTxn(_) => Said::This(message!(EndTxnResponse { error_code }).into()),
-        _ => Said::Usual,
+        Request::EndTxn(_) => StubAction::Respond(message!(EndTxnResponse { error_code }).into()),
+        _ => StubAction::Default,
     });
     let producer = builder(&broker).build().producer().transactional("till");
     let mut producer = producer.build().await.unwrap();

@@ -40,7 +40,7 @@ async fn a_followed_topics_new_partitions_are_assigned() {
     fixture
         .client
         .admin()
-        .add_partitions("t", 3, false)
+        .create_partitions("t", 3, false)
         .await
         .unwrap();
     fixture.produce("t", 2, 7..8).await;

@@ -10,7 +10,10 @@ use crate::groups::{Fixture, PROTOCOLS, value, with_each_protocol, within_deadli
 
 /// Polls all members until each has its number of partitions in `shares`, and checks that no
 /// partition ever has two owners.
-async fn settle(members: &mut [&mut GroupConsumer], shares: &[usize]) -> Vec<Vec<GroupEvent>> {
+async fn poll_until_assigned(
+    members: &mut [&mut GroupConsumer],
+    shares: &[usize],
+) -> Vec<Vec<GroupEvent>> {
     let mut events = vec![Vec::new(); members.len()];
     within_deadline(async {
         while !members
@@ -55,9 +58,9 @@ async fn only_the_eager_protocol_revokes_partitions_that_stay() {
     with_each_protocol(async |protocol| {
         let fixture = Fixture::new(6).await;
         let mut first = fixture.member(protocol).build().await.unwrap();
-        settle(&mut [&mut first], &[6]).await;
+        poll_until_assigned(&mut [&mut first], &[6]).await;
         let mut second = fixture.member(protocol).build().await.unwrap();
-        let events = settle(&mut [&mut first, &mut second], &[3, 3]).await;
+        let events = poll_until_assigned(&mut [&mut first, &mut second], &[3, 3]).await;
         assert_eq!(
             revoked(&events[0]),
             if protocol == GroupProtocol::Eager {
@@ -67,7 +70,7 @@ async fn only_the_eager_protocol_revokes_partitions_that_stay() {
             }
         );
         second.close().await.unwrap();
-        settle(&mut [&mut first], &[6]).await;
+        poll_until_assigned(&mut [&mut first], &[6]).await;
     })
     .await;
 }
@@ -76,12 +79,12 @@ async fn only_the_eager_protocol_revokes_partitions_that_stay() {
 async fn a_group_changes_its_protocol_member_by_member_and_back() {
     let fixture = Fixture::new(4).await;
     let mut old = fixture.member(GroupProtocol::Eager).build().await.unwrap();
-    settle(&mut [&mut old], &[4]).await;
+    poll_until_assigned(&mut [&mut old], &[4]).await;
     for protocol in PROTOCOLS.into_iter().skip(1).chain([GroupProtocol::Eager]) {
         let mut new = fixture.member(protocol).build().await.unwrap();
-        settle(&mut [&mut old, &mut new], &[2, 2]).await;
+        poll_until_assigned(&mut [&mut old, &mut new], &[2, 2]).await;
         std::mem::replace(&mut old, new).close().await.unwrap();
-        settle(&mut [&mut old], &[4]).await;
+        poll_until_assigned(&mut [&mut old], &[4]).await;
     }
 }
 
@@ -93,7 +96,7 @@ async fn revoked_partitions_can_be_committed_until_the_next_poll() {
             fixture.produce("t", partition, 0..10).await;
         }
         let mut first = fixture.member(protocol).build().await.unwrap();
-        settle(&mut [&mut first], &[2]).await;
+        poll_until_assigned(&mut [&mut first], &[2]).await;
         let mut second = fixture.member(protocol).build().await.unwrap();
         let commit_on_revocation = async {
             loop {
@@ -133,9 +136,9 @@ async fn a_member_that_stops_polling_loses_its_partitions_and_rejoins() {
             .build()
             .await
             .unwrap();
-        settle(&mut [&mut stalled], &[2]).await;
+        poll_until_assigned(&mut [&mut stalled], &[2]).await;
         let mut other = fixture.member(protocol).build().await.unwrap();
-        settle(&mut [&mut other], &[2]).await;
+        poll_until_assigned(&mut [&mut other], &[2]).await;
         assert!(stalled.commit_offsets(&[("t", 0, 0)]).await.is_err());
         // It may hear of the revocation before it hears of the eviction.
         while !matches!(
@@ -166,11 +169,11 @@ async fn a_static_member_gets_its_partitions_back_without_a_rebalance() {
                 .unwrap()
         };
         let (mut a, mut b) = (build("a").await, build("b").await);
-        settle(&mut [&mut a, &mut b], &[2, 2]).await;
+        poll_until_assigned(&mut [&mut a, &mut b], &[2, 2]).await;
         let before = b.assignment();
         b.close().await.unwrap();
         let mut b = build("b").await;
-        let events = settle(&mut [&mut a, &mut b], &[2, 2]).await;
+        let events = poll_until_assigned(&mut [&mut a, &mut b], &[2, 2]).await;
         assert_eq!((b.assignment(), revoked(&events[0])), (before, 0));
     })
     .await;
@@ -208,7 +211,7 @@ async fn new_topics_and_partitions_are_read_from_their_first_record() {
         fixture
             .client
             .admin()
-            .add_partitions("t", 2, false)
+            .create_partitions("t", 2, false)
             .await
             .unwrap();
         fixture.produce("t", 1, 10..11).await;

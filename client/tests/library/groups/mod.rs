@@ -101,7 +101,7 @@ impl Fixture {
     }
 
     async fn committed(&self) -> BTreeMap<i32, i64> {
-        let offsets = self.client.admin().group_offsets("g").await.unwrap();
+        let offsets = self.client.admin().list_group_offsets("g").await.unwrap();
         offsets.iter().map(|at| (at.partition, at.offset)).collect()
     }
 

@@ -14,7 +14,7 @@ async fn fixture() -> Fixture {
     fixture
         .client
         .admin()
-        .alter_group_settings("q", &earliest.into())
+        .alter_group_configs("q", &earliest.into())
         .await
         .unwrap();
     fixture

@@ -56,7 +56,7 @@ impl Secured {
         fixture
             .client
             .admin()
-            .set_user("ann", b"secret")
+            .upsert_user("ann", b"secret")
             .await
             .unwrap();
         fixture.produce("t", 0, 0..3).await;

@@ -123,11 +123,7 @@ async fn choose_a_consumer(client: Client) -> Outcome {
     let mut member: GroupConsumer = member.start_at(OffsetAt::End).build().await?;
     member.next_event().await?;
     member.close().await?;
-    let mut queue: ShareConsumer = client
-        .share_consumer("q")
-        .max_records(1)
-        .limit(1)
-        .build()?;
+    let mut queue: ShareConsumer = client.share_consumer("q").max_records(1).limit(1).build()?;
     queue.next().await?;
     let mut consumer: Consumer = client.consumer().build();
     let _: Option<Processor> = None;

@@ -1,16 +1,16 @@
 //! The client against brokers that authenticate it: TLS, mTLS, SCRAM and expiring sessions.
 
-mod guarded;
+mod auth_broker;
 mod pki;
 
 use std::time::{Duration, Instant};
 
-use guarded::{Guarded, PASSWORD, USER};
+use auth_broker::{AuthBroker, PASSWORD, USER};
 use logd_client::error::{LoginError, RequestError, TlsError};
 use logd_client::{Client, ClientBuilder, Login, Mechanism, RetryPolicy};
 use pki::Pki;
 
-fn builder(broker: &Guarded) -> ClientBuilder {
+fn builder(broker: &AuthBroker) -> ClientBuilder {
     Client::builder([&broker.address])
         .connect_timeout(Duration::from_secs(10))
         .request_timeout(Duration::from_secs(10))
@@ -38,21 +38,27 @@ async fn login_error(client: ClientBuilder) -> LoginError {
 #[tokio::test]
 async fn a_broker_is_trusted_by_its_authority_and_its_name() {
     let pki = Pki::new();
-    let broker = Guarded::new().tls(pki.server(&["127.0.0.1"])).start().await;
+    let broker = AuthBroker::new()
+        .tls(pki.server(&["127.0.0.1"]))
+        .start()
+        .await;
     let trusting = builder(&broker).tls(pki.tls());
     trusting.connect().await.expect("a connection");
 
-    let stranger = builder(&broker).tls(Pki::new().tls());
-    assert_eq!(tls_error(stranger).await, TlsError::UnknownAuthority);
+    let untrusting = builder(&broker).tls(Pki::new().tls());
+    assert_eq!(tls_error(untrusting).await, TlsError::UnknownAuthority);
 
-    let other = Guarded::new().tls(pki.server(&["kafka-2"])).start().await;
-    let expected = TlsError::OtherName {
+    let other = AuthBroker::new()
+        .tls(pki.server(&["kafka-2"]))
+        .start()
+        .await;
+    let expected = TlsError::HostnameMismatch {
         host: "127.0.0.1".to_owned(),
         names: vec!["kafka-2".to_owned()],
     };
     assert_eq!(tls_error(builder(&other).tls(pki.tls())).await, expected);
 
-    let old = Guarded::new()
+    let old = AuthBroker::new()
         .tls(pki.expired(&["127.0.0.1"]))
         .start()
         .await;
@@ -61,22 +67,25 @@ async fn a_broker_is_trusted_by_its_authority_and_its_name() {
 }
 
 #[tokio::test]
-async fn one_side_without_tls_is_told() {
+async fn tls_on_only_one_side_is_reported() {
     let pki = Pki::new();
-    let secure = Guarded::new().tls(pki.server(&["127.0.0.1"])).start().await;
+    let secure = AuthBroker::new()
+        .tls(pki.server(&["127.0.0.1"]))
+        .start()
+        .await;
     assert_eq!(tls_error(builder(&secure)).await, TlsError::Expected);
-    let plain = Guarded::new().start().await;
+    let plain = AuthBroker::new().start().await;
     assert_eq!(
         tls_error(builder(&plain).tls(pki.tls())).await,
-        TlsError::HungUp
+        TlsError::ConnectionClosed
     );
 }
 
 #[tokio::test]
-async fn a_certificate_is_shown_to_who_asks_for_one() {
+async fn a_client_certificate_is_presented_on_request() {
     let pki = Pki::new();
-    let asking = pki.server_that_asks(&["127.0.0.1"]);
-    let broker = Guarded::new().tls(asking).start().await;
+    let server_config = pki.mtls_server(&["127.0.0.1"]);
+    let broker = AuthBroker::new().tls(server_config).start().await;
     let (certificate, key) = pki.user("ann");
     let shown = pki
         .tls()
@@ -105,7 +114,7 @@ async fn a_user_logs_in_by_the_best_mechanism_that_the_broker_offers() {
         &[Mechanism::Sha512],
         &[Mechanism::Sha256],
     ] {
-        let broker = Guarded::new().offers(offered).start().await;
+        let broker = AuthBroker::new().offers(offered).start().await;
         let client = builder(&broker).login(login()).connect().await;
         client.expect("a login");
         assert_eq!(broker.logins(), 1, "{offered:?}");
@@ -113,8 +122,8 @@ async fn a_user_logs_in_by_the_best_mechanism_that_the_broker_offers() {
 }
 
 #[tokio::test]
-async fn who_is_not_let_in_learns_why() {
-    let broker = Guarded::new().offers(&[Mechanism::Sha256]).start().await;
+async fn a_rejected_login_reports_its_reason() {
+    let broker = AuthBroker::new().offers(&[Mechanism::Sha256]).start().await;
     for wrong in [Login::new(USER, "other"), Login::new("bob", PASSWORD)] {
         let error = login_error(builder(&broker).login(wrong)).await;
         assert!(matches!(error, LoginError::Refused { .. }), "{error}");
@@ -128,14 +137,14 @@ async fn who_is_not_let_in_learns_why() {
     let error = builder(&broker).connect().await.expect_err("no login");
     assert!(error.to_string().contains("may require SASL"), "{error}");
 
-    let open = Guarded::new().start().await;
+    let open = AuthBroker::new().start().await;
     let error = login_error(builder(&open).login(login())).await;
-    assert_eq!(error, LoginError::NotWanted);
+    assert_eq!(error, LoginError::SaslNotEnabled);
 }
 
 #[tokio::test]
 async fn a_wrong_password_is_not_tried_for_ever() {
-    let broker = Guarded::new().offers(&Mechanism::ALL).start().await;
+    let broker = AuthBroker::new().offers(&Mechanism::ALL).start().await;
     let client = Client::builder([&broker.address]).login(Login::new(USER, "other"));
     let listed = client.build().admin().list_topics().await;
     listed.expect_err("no login");
@@ -143,20 +152,20 @@ async fn a_wrong_password_is_not_tried_for_ever() {
 }
 
 #[tokio::test]
-async fn a_session_is_renewed_on_its_connection_while_others_ask() {
+async fn a_session_is_renewed_on_its_connection_during_requests() {
     let pki = Pki::new();
-    let broker = Guarded::new().offers(&Mechanism::ALL).session_ms(1500);
+    let broker = AuthBroker::new().offers(&Mechanism::ALL).session_ms(1500);
     let broker = broker.tls(pki.server(&["127.0.0.1"])).start().await;
     let client = builder(&broker).tls(pki.tls()).login(login());
     let client = client.connect().await.expect("a login");
     let until = Instant::now() + Duration::from_secs(4);
-    let ask = async || {
+    let send_requests = async || {
         while Instant::now() < until {
             let admin = client.admin();
             admin.list_topics().await.expect("an answer");
         }
     };
-    tokio::join!(ask(), ask(), ask());
+    tokio::join!(send_requests(), send_requests(), send_requests());
     assert!(broker.logins() >= 3, "{}", broker.logins());
     assert_eq!(broker.connections(), 1);
 }

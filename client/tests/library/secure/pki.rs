@@ -65,7 +65,7 @@ impl Pki {
     }
 
     /// A server configuration that requires a client certificate.
-    pub fn server_that_asks(&self, names: &[&str]) -> Arc<ServerConfig> {
+    pub fn mtls_server(&self, names: &[&str]) -> Arc<ServerConfig> {
         self.serving(Pki::broker(names), true)
     }
 
@@ -77,7 +77,11 @@ impl Pki {
         self.serving(params, false)
     }
 
-    fn serving(&self, params: CertificateParams, asks: bool) -> Arc<ServerConfig> {
+    fn serving(
+        &self,
+        params: CertificateParams,
+        requires_client_certificate: bool,
+    ) -> Arc<ServerConfig> {
         let provider = Arc::new(ring::default_provider());
         let (certificate, key) = self.issue(params);
         let chain = pem::certificates(certificate.as_bytes()).expect("a certificate");
@@ -85,15 +89,16 @@ impl Pki {
         let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
         let config = config.with_safe_default_protocol_versions();
         let config = config.expect("versions");
-        let config = match asks {
+        let config = match requires_client_certificate {
             false => config.with_no_client_auth(),
             true => {
                 let mut trusted = RootCertStore::empty();
                 trusted
                     .add(self.authority.der().clone())
                     .expect("an authority");
-                let asking = WebPkiClientVerifier::builder_with_provider(trusted.into(), provider);
-                config.with_client_cert_verifier(asking.build().expect("a verifier"))
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(trusted.into(), provider);
+                config.with_client_cert_verifier(verifier.build().expect("a verifier"))
             }
         };
         Arc::new(config.with_single_cert(chain, key).expect("a pair"))

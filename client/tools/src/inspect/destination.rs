@@ -12,9 +12,9 @@ pub enum Destination {
     Start,
     End,
     /// This offset.
-    At(i64),
+    Offset(i64),
     /// A shift from the committed offset, forwards or backwards.
-    By(i64),
+    Shift(i64),
     /// The first record at or after this time, in milliseconds since 1970.
     Time(i64),
 }
@@ -40,8 +40,8 @@ impl Destination {
             let number = text.parse::<i64>();
             let number = number.map_err(|_| format!("{text} is too large for an offset"))?;
             return Ok(match digits.len() == text.len() {
-                true => Destination::At(number),
-                false => Destination::By(number),
+                true => Destination::Offset(number),
+                false => Destination::Shift(number),
             });
         }
         let at = times::read(text, now);
@@ -53,7 +53,7 @@ impl Destination {
     /// Refuses a Unix time that was read as an offset, given the end offsets of the selected partitions.
     pub fn check(self, ends: impl IntoIterator<Item = i64>) -> Result<(), String> {
         match (self, ends.into_iter().min()) {
-            (Destination::At(offset), Some(end)) => times::check_offset(offset, end),
+            (Destination::Offset(offset), Some(end)) => times::check_offset(offset, end),
             _ => Ok(()),
         }
     }
@@ -64,17 +64,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_say_it() {
-        let seen = |text: &str| text.parse::<Destination>().unwrap();
-        assert_eq!(seen("start"), Destination::Start);
-        assert_eq!(seen("earliest"), Destination::Start);
-        assert_eq!(seen("end"), Destination::End);
-        assert_eq!(seen("latest"), Destination::End);
-        assert_eq!(seen("42"), Destination::At(42));
-        assert_eq!(seen("+5"), Destination::By(5));
-        assert_eq!(seen("-5"), Destination::By(-5));
-        assert_eq!(seen("@1700000000"), Destination::Time(1_700_000_000_000));
-        assert!(matches!(seen("-1h"), Destination::Time(_)));
+    fn every_syntax_is_parsed() {
+        let parse = |text: &str| text.parse::<Destination>().unwrap();
+        assert_eq!(parse("start"), Destination::Start);
+        assert_eq!(parse("earliest"), Destination::Start);
+        assert_eq!(parse("end"), Destination::End);
+        assert_eq!(parse("latest"), Destination::End);
+        assert_eq!(parse("42"), Destination::Offset(42));
+        assert_eq!(parse("+5"), Destination::Shift(5));
+        assert_eq!(parse("-5"), Destination::Shift(-5));
+        assert_eq!(parse("@1700000000"), Destination::Time(1_700_000_000_000));
+        assert!(matches!(parse("-1h"), Destination::Time(_)));
         for wrong in [
             "",
             "-",

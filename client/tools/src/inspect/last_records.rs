@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use logd_client_core::error::AdminError;
-use logd_client_core::inspect::records::Batches;
+use logd_client_core::inspect::records::FetchedBatches;
 use logd_client_core::{Admin, TopicInfo};
 
 use super::scanner::{Scanner, scan};
@@ -28,14 +28,14 @@ pub fn starts<'a>(
     topic: &'a TopicInfo,
     logs: BTreeMap<i32, Range<i64>>,
     count: i64,
-    committed_only: bool,
+    read_committed: bool,
     timeout: Duration,
 ) -> BoxFuture<'a, Result<BTreeMap<i32, i64>, AdminError>> {
     let searches = logs.into_iter();
     let searches = searches.map(|(partition, log)| (partition, Search::new(log, count)));
     let searches = Searches(searches.collect());
     Box::pin(async move {
-        let searches = scan(admin, topic, committed_only, searches, timeout).await?;
+        let searches = scan(admin, topic, read_committed, searches, timeout).await?;
         let found = searches.0.into_iter();
         Ok(found
             .filter_map(|(partition, search)| Some((partition, search.found?)))
@@ -52,7 +52,7 @@ impl Scanner for Searches {
             .collect()
     }
 
-    fn absorb(&mut self, partition: i32, batches: Batches) -> bool {
+    fn process(&mut self, partition: i32, batches: FetchedBatches) -> bool {
         self.0.get_mut(&partition).is_some_and(|search| {
             let (from, end) = (search.next, search.window.end);
             let next = batches.visit_offsets(end, &mut |records| search.on_records(records));

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use logd_client_core::error::AdminError;
-use logd_client_core::inspect::records::Batches;
+use logd_client_core::inspect::records::FetchedBatches;
 use logd_client_core::inspect::survey;
 use logd_client_core::raw::partition_of;
-use logd_client_core::{Admin, KeyHash, OffsetAt, TopicInfo, TopicSetting};
+use logd_client_core::{Admin, KeyHash, OffsetAt, TopicConfigEntry, TopicInfo};
 use logd_proto::record_batch::Record;
 
 use super::scanner::{Scanner, scan};
@@ -62,7 +62,7 @@ impl Partitioner {
 }
 
 /// Whether a topic with these settings keeps only the latest record of each key in a partition.
-pub fn is_compacted(settings: &[TopicSetting]) -> bool {
+pub fn is_compacted(settings: &[TopicConfigEntry]) -> bool {
     let policy = settings.iter().find(|it| it.name == "cleanup.policy");
     let policy = policy.and_then(|it| it.value.as_deref());
     policy.is_some_and(|policy| policy.contains("compact"))
@@ -70,7 +70,7 @@ pub fn is_compacted(settings: &[TopicSetting]) -> bool {
 
 /// What a topic's records say about the default partitioner.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Finding {
+pub enum PartitionerCheck {
     /// All keys that were read are consistent with it.
     Fits,
     /// It would miss the key, which is in these partitions.
@@ -96,13 +96,13 @@ pub fn check<'a>(
     topic: &'a TopicInfo,
     key: Option<&'a [u8]>,
     timeout: Duration,
-) -> BoxFuture<'a, Result<Finding, AdminError>> {
+) -> BoxFuture<'a, Result<PartitionerCheck, AdminError>> {
     Box::pin(async move {
         if topic.partitions.len() < 2 {
-            return Ok(Finding::Fits);
+            return Ok(PartitionerCheck::Fits);
         }
         let logs = logs(admin, topic, timeout).await?;
-        let keys = Keys::new(logs, key);
+        let keys = KeySample::new(logs, key);
         Ok(scan(admin, topic, false, keys, timeout).await?.finding())
     })
 }
@@ -131,7 +131,7 @@ pub(super) async fn logs(
 }
 
 /// What has been read of a topic's keys.
-struct Keys {
+struct KeySample {
     /// Has every partition of the topic.
     unread: BTreeMap<i32, Range<i64>>,
     bytes_left: usize,
@@ -143,9 +143,9 @@ struct Keys {
     holders: BTreeSet<i32>,
 }
 
-impl Keys {
-    fn new(unread: BTreeMap<i32, Range<i64>>, key: Option<&[u8]>) -> Keys {
-        Keys {
+impl KeySample {
+    fn new(unread: BTreeMap<i32, Range<i64>>, key: Option<&[u8]>) -> KeySample {
+        KeySample {
             unread,
             bytes_left: key.map_or(SAMPLE_BYTES_MAX, |_| SEARCH_BYTES_MAX),
             has_skipped: false,
@@ -170,12 +170,12 @@ impl Keys {
         }
     }
 
-    fn finding(&self) -> Finding {
+    fn finding(&self) -> PartitionerCheck {
         let [default, ..] = PARTITIONERS;
         let instead = self.fitting.first().copied();
         let by_other_keys = match instead == Some(default) {
-            true => Finding::Fits,
-            false => Finding::Differs { instead },
+            true => PartitionerCheck::Fits,
+            false => PartitionerCheck::Differs { instead },
         };
         let Some(key) = &self.key else {
             return by_other_keys;
@@ -188,19 +188,19 @@ impl Keys {
         }
         if partitions.iter().any(|at| Some(*at) != target(default)) {
             let instead = instead.filter(|it| target(*it).as_slice() == partitions);
-            return Finding::MissesKey {
+            return PartitionerCheck::MissesKey {
                 partitions,
                 instead,
             };
         }
         match is_complete || instead.is_some() {
-            true => Finding::Fits,
+            true => PartitionerCheck::Fits,
             false => by_other_keys,
         }
     }
 }
 
-impl Scanner for Keys {
+impl Scanner for KeySample {
     fn positions(&self) -> Vec<(i32, i64)> {
         let may_read = self.bytes_left > 0;
         let unread = self
@@ -212,7 +212,7 @@ impl Scanner for Keys {
             .collect()
     }
 
-    fn absorb(&mut self, partition: i32, batches: Batches) -> bool {
+    fn process(&mut self, partition: i32, batches: FetchedBatches) -> bool {
         let Some(log) = self
             .unread
             .get(&partition)
@@ -244,23 +244,23 @@ mod tests {
 
     const CRC32: Partitioner = PARTITIONERS[1];
 
-    fn place(partitioner: Partitioner, key: &str) -> i32 {
+    fn partition_for(partitioner: Partitioner, key: &str) -> i32 {
         partition_of(partitioner.hash, key.as_bytes(), 50).unwrap()
     }
 
     /// Fifty partitions with keys from this partitioner, and `unread` more offsets in each.
-    fn written_by(partitioner: Partitioner, key: Option<&str>, unread: i64) -> Keys {
+    fn written_by(partitioner: Partitioner, key: Option<&str>, unread: i64) -> KeySample {
         let logs = (0..50).map(|partition| (partition, 0..unread)).collect();
-        let mut keys = Keys::new(logs, key.map(str::as_bytes));
+        let mut keys = KeySample::new(logs, key.map(str::as_bytes));
         for key in ["ann", "bob", "cy"] {
-            keys.on_record(place(partitioner, key), key.as_bytes(), true);
+            keys.on_record(partition_for(partitioner, key), key.as_bytes(), true);
         }
         keys
     }
 
-    fn misses(key: &str) -> Finding {
-        Finding::MissesKey {
-            partitions: vec![place(CRC32, key)],
+    fn misses(key: &str) -> PartitionerCheck {
+        PartitionerCheck::MissesKey {
+            partitions: vec![partition_for(CRC32, key)],
             instead: Some(CRC32),
         }
     }
@@ -269,24 +269,31 @@ mod tests {
     fn other_keys_reveal_the_partitioner() {
         assert_eq!(
             written_by(PARTITIONERS[0], None, 9).finding(),
-            Finding::Fits
+            PartitionerCheck::Fits
         );
         let (mut keys, instead) = (written_by(CRC32, None, 9), Some(CRC32));
-        keys.on_record(place(PARTITIONERS[0], "ann"), b"ann", false);
-        assert_eq!(keys.finding(), Finding::Differs { instead });
-        keys.on_record(place(PARTITIONERS[0], "ann"), b"ann", true);
-        assert_eq!(keys.finding(), Finding::Differs { instead: None });
+        keys.on_record(partition_for(PARTITIONERS[0], "ann"), b"ann", false);
+        assert_eq!(keys.finding(), PartitionerCheck::Differs { instead });
+        keys.on_record(partition_for(PARTITIONERS[0], "ann"), b"ann", true);
+        assert_eq!(keys.finding(), PartitionerCheck::Differs { instead: None });
     }
 
     #[test]
-    fn a_tombstone_is_judged_by_its_key_or_else_by_the_others() {
+    fn a_tombstone_is_checked_by_its_key_or_else_by_the_others() {
         let mut keys = written_by(CRC32, Some("ann"), 0);
         assert_eq!(keys.finding(), misses("ann"));
-        keys.on_record(place(CRC32, "ann"), b"ann", false);
-        assert_eq!(keys.finding(), Finding::Fits, "it is deleted already");
-        assert_eq!(written_by(CRC32, Some("dee"), 0).finding(), Finding::Fits);
+        keys.on_record(partition_for(CRC32, "ann"), b"ann", false);
+        assert_eq!(
+            keys.finding(),
+            PartitionerCheck::Fits,
+            "it is deleted already"
+        );
+        assert_eq!(
+            written_by(CRC32, Some("dee"), 0).finding(),
+            PartitionerCheck::Fits
+        );
         assert_eq!(written_by(CRC32, Some("dee"), 9).finding(), misses("dee"));
         let by_default = written_by(PARTITIONERS[0], Some("dee"), 9);
-        assert_eq!(by_default.finding(), Finding::Fits);
+        assert_eq!(by_default.finding(), PartitionerCheck::Fits);
     }
 }

@@ -10,7 +10,7 @@ use super::destination::Destination;
 
 /// A partition's log start offset and end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Log {
+pub struct OffsetRange {
     pub start: i64,
     pub end: i64,
 }
@@ -20,15 +20,15 @@ pub struct Log {
 pub enum ResetTarget {
     Start,
     End,
-    At(i64),
-    By(i64),
+    Offset(i64),
+    Shift(i64),
     /// The offset of the requested timestamp, or `None` if all records are older.
-    Since(Option<i64>),
+    Timestamp(Option<i64>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Status {
+pub enum ResetStatus {
     Planned,
     Moved,
     /// The offset cannot be reset; `note` says why.
@@ -39,7 +39,7 @@ pub enum Status {
 
 /// One partition of a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Row {
+pub struct PartitionReset {
     pub topic: String,
     pub partition: i32,
     /// The group's committed offset before the reset.
@@ -50,7 +50,7 @@ pub struct Row {
     pub skipped: Option<i64>,
     /// The number of records that the group would read again.
     pub repeated: Option<i64>,
-    pub status: Status,
+    pub status: ResetStatus,
     pub note: Option<String>,
 }
 
@@ -60,34 +60,34 @@ impl ResetTarget {
         match destination {
             Destination::Start => ResetTarget::Start,
             Destination::End => ResetTarget::End,
-            Destination::At(offset) => ResetTarget::At(offset),
-            Destination::By(count) => ResetTarget::By(count),
-            Destination::Time(_) => ResetTarget::Since(at_time),
+            Destination::Offset(offset) => ResetTarget::Offset(offset),
+            Destination::Shift(count) => ResetTarget::Shift(count),
+            Destination::Time(_) => ResetTarget::Timestamp(at_time),
         }
     }
 }
 
-impl Row {
+impl PartitionReset {
     /// `log` is `None` if the partition does not exist.
     pub fn new(
         (topic, partition): (String, i32),
         committed: Option<i64>,
-        log: Option<Log>,
-        wanted: ResetTarget,
-    ) -> Row {
+        log: Option<OffsetRange>,
+        target: ResetTarget,
+    ) -> PartitionReset {
         let gone = || "does not exist".to_owned();
         let found = log.ok_or_else(gone).and_then(|log| {
-            let (to, note) = log.find(committed, wanted)?;
+            let (to, note) = log.resolve(committed, target)?;
             Ok((log, to, note))
         });
-        let mut row = Row {
+        let mut row = PartitionReset {
             topic,
             partition,
             committed_offset: committed,
             new_offset: None,
             skipped: None,
             repeated: None,
-            status: Status::Planned,
+            status: ResetStatus::Planned,
             note: None,
         };
         match found {
@@ -101,7 +101,7 @@ impl Row {
                 row.note = note;
             }
             Err(why) => {
-                row.status = Status::LeftOut;
+                row.status = ResetStatus::LeftOut;
                 row.note = Some(format!("left out: {why}"));
             }
         }
@@ -119,31 +119,33 @@ impl Row {
     }
 }
 
-impl Log {
+impl OffsetRange {
     /// Returns the new offset with an optional note, or the reason why there is none.
-    fn find(
+    fn resolve(
         self,
         committed: Option<i64>,
-        wanted: ResetTarget,
+        target: ResetTarget,
     ) -> Result<(i64, Option<String>), String> {
-        match wanted {
+        match target {
             ResetTarget::Start => Ok((self.start, None)),
             ResetTarget::End => Ok((self.end, None)),
-            ResetTarget::At(offset) => Ok(self.keep(offset)),
-            ResetTarget::By(count) => match committed {
-                Some(from) => Ok(self.keep(from.saturating_add(count))),
+            ResetTarget::Offset(offset) => Ok(self.clamp_to_log(offset)),
+            ResetTarget::Shift(count) => match committed {
+                Some(from) => Ok(self.clamp_to_log(from.saturating_add(count))),
                 None => Err("nothing is committed from which to count".to_owned()),
             },
-            ResetTarget::Since(Some(offset)) => Ok((self.keep(offset).0, None)),
-            ResetTarget::Since(None) if self.start == self.end => {
+            ResetTarget::Timestamp(Some(offset)) => Ok((self.clamp_to_log(offset).0, None)),
+            ResetTarget::Timestamp(None) if self.start == self.end => {
                 Ok((self.end, Some("the partition is empty".to_owned())))
             }
-            ResetTarget::Since(None) => Ok((self.end, Some("all records are older".to_owned()))),
+            ResetTarget::Timestamp(None) => {
+                Ok((self.end, Some("all records are older".to_owned())))
+            }
         }
     }
 
-    fn keep(self, offset: i64) -> (i64, Option<String>) {
-        let Log { start, end } = self;
+    fn clamp_to_log(self, offset: i64) -> (i64, Option<String>) {
+        let OffsetRange { start, end } = self;
         if offset < start {
             let note = format!("the log begins at {start}, {offset} is not there");
             (start, Some(note))

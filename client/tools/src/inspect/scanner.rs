@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use logd_client_core::error::{AdminError, MetadataError};
-use logd_client_core::inspect::records::{Batches, Reader};
+use logd_client_core::inspect::records::{FetchedBatches, TopicReader};
 use logd_client_core::{Admin, RetryPolicy, TopicInfo};
 
 /// Decides what to read of one topic.
@@ -14,18 +14,18 @@ pub(super) trait Scanner: Send + 'static {
 
     /// Takes the batches from a partition's position on, and returns whether they advanced the scan. Runs on a blocking
     /// thread.
-    fn absorb(&mut self, partition: i32, batches: Batches) -> bool;
+    fn process(&mut self, partition: i32, batches: FetchedBatches) -> bool;
 }
 
 /// Returns the scanner when it is complete. Fails if it makes no progress for `timeout`.
 pub(super) async fn scan<S: Scanner>(
     admin: &Admin,
     topic: &TopicInfo,
-    committed_only: bool,
+    read_committed: bool,
     mut scanner: S,
     timeout: Duration,
 ) -> Result<S, AdminError> {
-    let reader = Reader::new(admin, &topic.name, committed_only);
+    let reader = TopicReader::new(admin, &topic.name, read_committed);
     let (mut topic, mut failures, mut progressed_at) = (topic.clone(), 0, Instant::now());
     loop {
         let positions = scanner.positions();
@@ -48,13 +48,13 @@ pub(super) async fn scan<S: Scanner>(
                     Err(error) => return Err(error),
                 }
             }
-            let absorbing = tokio::task::spawn_blocking(move || {
+            let processing = tokio::task::spawn_blocking(move || {
                 for (partition, batches) in fetched {
-                    has_progressed |= scanner.absorb(partition, batches);
+                    has_progressed |= scanner.process(partition, batches);
                 }
                 (scanner, has_progressed)
             });
-            (scanner, has_progressed) = absorbing.await.map_err(|_| no_records(&topic))?;
+            (scanner, has_progressed) = processing.await.map_err(|_| no_records(&topic))?;
         }
         if has_progressed {
             (failures, progressed_at) = (0, Instant::now());
@@ -75,8 +75,8 @@ fn by_leader(
     let mut grouped: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (partition, offset) in positions {
         let info = topic.partitions.iter().find(|info| info.index == partition);
-        let of_leader = grouped.entry(info.and_then(|info| info.leader));
-        of_leader.or_default().push((partition, offset));
+        let entry = grouped.entry(info.and_then(|info| info.leader));
+        entry.or_default().push((partition, offset));
     }
     grouped
 }

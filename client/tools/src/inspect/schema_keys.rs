@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use logd_client_core::error::AdminError;
-use logd_client_core::inspect::records::Batches;
+use logd_client_core::inspect::records::FetchedBatches;
 use logd_client_core::{Admin, TopicInfo};
 use logd_proto::record_batch::Record;
 
@@ -89,7 +89,7 @@ impl Scanner for SchemaKeys {
         Vec::from_iter(unread.map(|(partition, log)| (*partition, log.start)))
     }
 
-    fn absorb(&mut self, partition: i32, batches: Batches) -> bool {
+    fn process(&mut self, partition: i32, batches: FetchedBatches) -> bool {
         let log = self.unread.get(&partition).filter(|_| self.may_read());
         let Some(log) = log.cloned() else {
             return false;

@@ -93,7 +93,7 @@ pub fn check_offset(offset: i64, end: i64) -> Result<(), String> {
     match unix_time(offset, now).filter(|_| offset / 2 > end) {
         Some(at) => Err(format!(
             "offset {offset} is far beyond the end offset, {end}, and looks like a Unix time; for {}, write @{}",
-            shown_in(at, &TimeZone::UTC),
+            format_in_zone(at, &TimeZone::UTC),
             if at / 1000 == offset { offset } else { at }
         )),
         None => Ok(()),
@@ -169,18 +169,18 @@ fn name(zone: &TimeZone) -> String {
 }
 
 /// Milliseconds since 1970 as a time with its offset, in this machine's zone.
-pub fn shown(milliseconds: i64) -> String {
-    shown_in(milliseconds, &TimeZone::system())
+pub fn format_local(milliseconds: i64) -> String {
+    format_in_zone(milliseconds, &TimeZone::system())
 }
 
-/// As [`shown`], without fractions of a second.
-pub fn shown_in_seconds(milliseconds: i64) -> String {
-    shown(milliseconds - milliseconds.rem_euclid(1000))
+/// As [`format_local`], without fractions of a second.
+pub fn format_local_seconds(milliseconds: i64) -> String {
+    format_local(milliseconds - milliseconds.rem_euclid(1000))
 }
 
 /// Like [`format_local`], in a given zone. A value outside the calendar's range is shown as a
 /// number.
-pub fn shown_in(milliseconds: i64, zone: &TimeZone) -> String {
+pub fn format_in_zone(milliseconds: i64, zone: &TimeZone) -> String {
     let Ok(at) = Timestamp::from_millisecond(milliseconds) else {
         return format!("{milliseconds} ms");
     };
@@ -209,9 +209,9 @@ mod tests {
         now.parse().unwrap()
     }
 
-    fn seen(text: &str) -> String {
+    fn round_trip(text: &str) -> String {
         let at = read(text, &now()).unwrap_or_else(|why| panic!("{text:?}: {why}"));
-        shown_in(at, now().time_zone())
+        format_in_zone(at, now().time_zone())
     }
 
     #[test]
@@ -254,12 +254,12 @@ mod tests {
             // In summer the zone has another offset.
             ("2026-07-01", "2026-07-01 00:00:00+02:00"),
         ] {
-            assert_eq!(seen(text), expected, "{text:?}");
+            assert_eq!(round_trip(text), expected, "{text:?}");
         }
     }
 
     #[test]
-    fn what_is_no_time_is_refused_with_what_would_be_one() {
+    fn an_invalid_time_is_rejected_with_an_example() {
         let refused = |text| read(text, &now()).unwrap_err();
         for text in [
             "",
@@ -295,7 +295,7 @@ mod tests {
             skipped.contains("does not exist in Europe/Berlin"),
             "{skipped}"
         );
-        assert_eq!(seen("2026-10-25 02:30"), "2026-10-25 02:30:00+02:00");
+        assert_eq!(round_trip("2026-10-25 02:30"), "2026-10-25 02:30:00+02:00");
         let later: Zoned = "2026-10-25T02:30:00+01:00[Europe/Berlin]".parse().unwrap();
         assert_eq!(read("now", &later), Ok(later.timestamp().as_millisecond()));
     }
@@ -319,10 +319,13 @@ mod tests {
     }
 
     #[test]
-    fn what_no_calendar_has_is_shown_as_it_is() {
-        assert_eq!(shown_in(i64::MAX, &TimeZone::UTC), "9223372036854775807 ms");
+    fn a_time_outside_the_calendar_is_shown_as_a_number() {
         assert_eq!(
-            shown_in(-1, &TimeZone::UTC),
+            format_in_zone(i64::MAX, &TimeZone::UTC),
+            "9223372036854775807 ms"
+        );
+        assert_eq!(
+            format_in_zone(-1, &TimeZone::UTC),
             "1969-12-31 23:59:59.999+00:00"
         );
     }

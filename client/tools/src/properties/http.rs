@@ -58,7 +58,7 @@ fn connect_error(error: RequestError) -> SendError {
     match error {
         RequestError::Connect { source, .. } => HttpError::Transport(source.to_string()).into(),
         RequestError::Tls {
-            source: source @ TlsError::HungUp,
+            source: source @ TlsError::ConnectionClosed,
             ..
         } => HttpError::Transport(source.to_string()).into(),
         error => SendError::Tls(error),

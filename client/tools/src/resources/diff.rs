@@ -98,8 +98,8 @@ impl Planner<'_> {
     }
 
     fn topic(&mut self, declared: &Declared<Topic>) {
-        let (line, wanted) = (declared.line, &declared.value);
-        let name = &wanted.name;
+        let (line, desired) = (declared.line, &declared.value);
+        let name = &desired.name;
         let Some(existing) = self.cluster.topics.get(name) else {
             match check_new_name(name) {
                 Ok(()) => self
@@ -119,7 +119,7 @@ impl Planner<'_> {
             value: name.clone(),
         };
         let (from, factor) = (existing.partitions, existing.replication_factor);
-        match wanted.partitions {
+        match desired.partitions {
             Some(to) if to > from => {
                 let topic = topic();
                 self.plan.changes.push(Change::AddPartitions {
@@ -135,13 +135,13 @@ impl Planner<'_> {
             ),
             _ => {}
         }
-        if let Some(to) = wanted.replication_factor.filter(|to| *to != factor) {
+        if let Some(to) = desired.replication_factor.filter(|to| *to != factor) {
             let command = format!("logctl topic alter {name} --replication-factor {to} --watch");
             let message =
                 format!("topic {name:?} has replication factor {factor}; run `{command}` first");
             self.problem(line, message);
         }
-        let new = config_changes(wanted, existing, self.prune);
+        let new = config_changes(desired, existing, self.prune);
         if !new.is_empty() {
             let (topic, old) = (topic(), existing.config.clone());
             self.plan
@@ -157,10 +157,10 @@ impl Planner<'_> {
         }
     }
 
-    fn quota(&mut self, wanted: &Quota) {
-        let existing = self.cluster.quotas.get(&quota_entity(wanted));
-        let old = existing.cloned().unwrap_or_else(|| without_limits(wanted));
-        let mut new = wanted.clone();
+    fn quota(&mut self, desired: &Quota) {
+        let existing = self.cluster.quotas.get(&quota_entity(desired));
+        let old = existing.cloned().unwrap_or_else(|| without_limits(desired));
+        let mut new = desired.clone();
         if !self.prune {
             new.produce = new.produce.or(old.produce);
             new.consume = new.consume.or(old.consume);
@@ -270,19 +270,19 @@ fn without_limits(quota: &Quota) -> Quota {
 }
 
 fn config_changes(
-    wanted: &Topic,
+    desired: &Topic,
     existing: &ExistingTopic,
     prune: bool,
 ) -> BTreeMap<String, Option<String>> {
     let mut changes = BTreeMap::new();
-    for (key, value) in &wanted.config {
+    for (key, value) in &desired.config {
         let old = existing.config.get(key);
         if !old.is_some_and(|old| same_value(old, value)) {
             changes.insert(key.clone(), Some(value.clone()));
         }
     }
     for key in existing.config.keys() {
-        if prune && key != SINGLE_COPY && !wanted.config.contains_key(key) {
+        if prune && key != SINGLE_COPY && !desired.config.contains_key(key) {
             changes.insert(key.clone(), None);
         }
     }

@@ -81,7 +81,7 @@ pub fn plan<'a>(
             read_users(admin, &mut cluster).await?;
         }
         if file.acls.is_some() {
-            cluster.acls = Some(admin.acls().await?.into_iter().collect());
+            cluster.acls = Some(admin.describe_acls().await?.into_iter().collect());
         }
         if file.quotas.is_some() {
             read_quotas(admin, &mut cluster).await?;
@@ -138,13 +138,13 @@ pub fn execute<'a>(admin: &'a Admin, change: &'a Change) -> BoxFuture<'a, Result
                 admin.create_topic(&new_topic(&topic.value)).await.map(drop)
             }
             Change::AddPartitions { topic, to, .. } => {
-                admin.add_partitions(&topic.value, *to, false).await
+                admin.create_partitions(&topic.value, *to, false).await
             }
             Change::AlterTopicConfig { topic, new, .. } => {
-                admin.alter_topic_settings(&topic.value, new, false).await
+                admin.alter_topic_configs(&topic.value, new, false).await
             }
             Change::DeleteTopic(name) => admin.delete_topic(name).await,
-            Change::SetUser { name, password, .. } => admin.set_user(name, &password.0).await,
+            Change::SetUser { name, password, .. } => admin.upsert_user(name, &password.0).await,
             Change::DeleteUser(name) => admin.delete_user(name).await,
             Change::CreateAcls(acls) => admin.create_acls(acls).await,
             Change::DeleteAcls(acls) => admin.delete_acls(acls).await,
@@ -183,11 +183,11 @@ async fn validate(admin: &Admin, change: &Change) -> Result<Option<Problem>, Adm
             (topic.line, admin.create_topic(&request).await.map(drop))
         }
         Change::AddPartitions { topic, to, .. } => {
-            let outcome = admin.add_partitions(&topic.value, *to, true).await;
+            let outcome = admin.create_partitions(&topic.value, *to, true).await;
             (topic.line, outcome)
         }
         Change::AlterTopicConfig { topic, new, .. } => {
-            let outcome = admin.alter_topic_settings(&topic.value, new, true).await;
+            let outcome = admin.alter_topic_configs(&topic.value, new, true).await;
             (topic.line, outcome)
         }
         _ => return Ok(None),
@@ -233,21 +233,21 @@ async fn read_topics(
 async fn read_topic(
     admin: &Admin,
     topic: &TopicInfo,
-    wanted: Option<TopicSettings>,
+    selection: Option<TopicSettings>,
 ) -> Result<(ExistingTopic, Vec<String>), AdminError> {
     let (name, mut config, mut omitted) = (&topic.name, BTreeMap::new(), Vec::new());
-    if let Some(wanted) = wanted.filter(|_| !topic.internal) {
-        let settings = admin.topic_settings(name).await?;
+    if let Some(selection) = selection.filter(|_| !topic.internal) {
+        let settings = admin.describe_topic_configs(name).await?;
         let is_compacted = settings.iter().any(|setting| {
             let policy = setting.value.as_deref().unwrap_or_default();
             setting.name == "cleanup.policy" && policy.contains("compact")
         });
         let is_kept = |key: &str| {
-            wanted == TopicSettings::WithRetention
+            selection == TopicSettings::WithRetention
                 && (RETENTION.contains(&key) || (is_compacted && COMPACTION.contains(&key)))
         };
         let settings = settings.into_iter();
-        for setting in settings.filter(|setting| setting.is_own || is_kept(&setting.name)) {
+        for setting in settings.filter(|setting| setting.is_override || is_kept(&setting.name)) {
             match setting.value {
                 Some(value) => drop(config.insert(setting.name, value)),
                 None => omitted.push(format!(
@@ -275,7 +275,7 @@ async fn read_topic(
 }
 
 async fn read_users(admin: &Admin, cluster: &mut Snapshot) -> Result<(), AdminError> {
-    let users = admin.users().await?.into_iter();
+    let users = admin.list_users().await?.into_iter();
     cluster.users = users.map(|user| (user.name, user.mechanisms)).collect();
     Ok(())
 }

@@ -111,7 +111,7 @@ fn open_for_bulk(fs: &SimFs) -> Disk {
 
 #[test]
 fn a_light_append_waits_for_little_and_heavy_logs_take_turns() {
-    for (batch_bytes, write_once) in [
+    for (batch_bytes, bypasses_wal) in [
         (16 << 10, false),
         (16 << 10, true),
         (500 << 10, false),
@@ -119,8 +119,8 @@ fn a_light_append_waits_for_little_and_heavy_logs_take_turns() {
     ] {
         let fs = SimFs::new(1);
         let disk = open_for_bulk(&fs);
-        if write_once {
-            disk.write_once().unwrap();
+        if bypasses_wal {
+            disk.enable_wal_bypass().unwrap();
         }
         let [light, heavy @ ..] = [0, 1, 2, 3, 4, 5, 6].map(|partition| log_of(&disk, partition));
         append(&light, 100);
@@ -136,9 +136,9 @@ fn a_light_append_waits_for_little_and_heavy_logs_take_turns() {
             let bytes = fs.counts().written_bytes - before;
             assert!(
                 bytes <= 2 << 20,
-                "{bytes} beside {batch_bytes}, {write_once}"
+                "{bytes} beside {batch_bytes}, {bypasses_wal}"
             );
-            let turns = if write_once { 6 } else { 3 };
+            let turns = if bypasses_wal { 6 } else { 3 };
             assert!(group + 1 < turns || heavy.iter().all(|log| log.bounds().durable.is_some()));
         }
         assert!(heavy.iter().all(is_durable));
@@ -153,13 +153,13 @@ fn a_wal_file_is_zeroed_only_while_groups_are_small() {
         append(&log_of(&disk, 0), bytes);
         disk.pump_wal();
         prepare_ahead(&disk.0.engine);
-        assert!(!disk.0.engine.wal_files.wants_preparing());
+        assert!(!disk.0.engine.wal_files.needs_prepared_file());
         assert_eq!(fs.counts().written_bytes > 1 << 20, is_zeroed);
     }
 }
 
 #[test]
-fn without_syncfs_the_copier_syncs_only_if_the_keeper_falls_behind() {
+fn without_syncfs_the_copier_syncs_only_if_maintenance_falls_behind() {
     let fs = SimFs::new(1);
     let options = DiskOptions {
         wal_file_bytes: 1 << 20,
@@ -174,11 +174,11 @@ fn without_syncfs_the_copier_syncs_only_if_the_keeper_falls_behind() {
         assert!(disk.pump());
         fs.counts().file_syncs - before
     };
-    for (partition, keeper_syncs) in [(0, 0), (1, 0), (2, 0), (3, 8)] {
+    for (partition, maintenance_syncs) in [(0, 0), (1, 0), (2, 0), (3, 8)] {
         assert_eq!(syncs_of_copy(partition), 0);
         let before = fs.counts().file_syncs;
         copier::sync_if_due(&disk.0.engine);
-        assert_eq!(fs.counts().file_syncs - before, keeper_syncs);
+        assert_eq!(fs.counts().file_syncs - before, maintenance_syncs);
     }
     assert_eq!([0, 1, 2, 3, 4, 5].map(syncs_of_copy), [0, 0, 0, 0, 0, 12]);
 }
@@ -194,12 +194,12 @@ fn a_read_by_index_enters_the_window_once_and_only_if_it_is_cold() {
     disk.checkpoint().unwrap();
     while disk.pump() {}
     let segment = log.0.state.lock().segments[0].file.clone();
-    let how = crate::vfs::Open {
+    let flags = crate::vfs::OpenFlags {
         read: true,
         ..Default::default()
     };
     RealFs
-        .open(&segment.log_path, how)
+        .open(&segment.log_path, flags)
         .unwrap()
         .evict(0..1 << 20);
     let is_cold = !segment.log(16_384).unwrap().resident(0..16_384);

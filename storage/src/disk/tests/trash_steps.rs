@@ -4,7 +4,7 @@ use super::*;
 
 const MIB: u64 = 1 << 20;
 
-fn roomy() -> DiskOptions {
+fn large_wal_options() -> DiskOptions {
     DiskOptions {
         wal_file_bytes: MIB,
         wal_budget_bytes: 64 * MIB,
@@ -14,9 +14,9 @@ fn roomy() -> DiskOptions {
 
 /// A sealed segment of 10 MiB with the offsets 0 to 19, and one more record. Returns the segment's last entry.
 fn with_large_segment(fs: &SimFs, bypasses_wal: bool) -> (Disk, EntryId) {
-    let disk = open(fs, roomy());
+    let disk = open(fs, large_wal_options());
     if bypasses_wal {
-        disk.write_once().unwrap();
+        disk.enable_wal_bypass().unwrap();
     }
     let log = log_of(&disk, 0);
     for _ in 0..20 {
@@ -78,7 +78,7 @@ fn an_open_file_is_waited_for_but_not_forever() {
         let (disk, last) = with_large_segment(&fs, false);
         let is_large = |path: &std::path::PathBuf| fs.file_len(path).unwrap() > MIB;
         let path = fs.files().into_iter().find(is_large).unwrap();
-        let reader = fs.open(&path, crate::vfs::Open::default()).unwrap();
+        let reader = fs.open(&path, crate::vfs::OpenFlags::default()).unwrap();
         purge(&disk, last);
         let round = |_: &u32| trash::free_round(&disk.0.engine, Duration::MAX);
         assert_eq!((0..10).take_while(round).count(), 10);
@@ -103,7 +103,7 @@ fn a_disk_that_is_short_of_space_frees_a_segment_at_once() {
 #[test]
 fn the_wal_file_of_a_large_entry_is_freed_in_steps() {
     let fs = SimFs::new(1);
-    let disk = open(&fs, roomy());
+    let disk = open(&fs, large_wal_options());
     append(&log_of(&disk, 0), 10 * MIB as usize);
     while disk.pump() {}
     let checkpoint = || disk.checkpoint().unwrap();
@@ -124,7 +124,7 @@ fn a_power_cut_while_a_segment_is_freed_leaves_the_rest_of_its_log() {
         fs.reboot();
         drop(disk);
 
-        let disk = open(&fs, roomy());
+        let disk = open(&fs, large_wal_options());
         let log = log_of(&disk, 0);
         disk.checkpoint().unwrap();
         assert!(log.fenced().is_none(), "seed {seed}: {:?}", log.fenced());

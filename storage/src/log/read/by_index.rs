@@ -3,36 +3,42 @@
 //! A prefetch does not hold the log's lock, so its segment may be truncated or removed meanwhile. It therefore ignores
 //! errors; the lookup that follows reports them.
 
-use super::{Place, place_of};
-use crate::Kind;
+use super::{EntryLocation, locate};
+use crate::LogEntryKind;
 use crate::log::Log;
 use crate::log::state::Segment;
-use crate::segment::ledger::Row;
+use crate::segment::index_format::IndexEntry;
 
 impl Log {
     /// The term of an entry that is present. Reads no file.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         let state = self.0.state.lock();
-        let is_present = !matches!(place_of(&state, index), Place::Nowhere);
+        let is_present = !matches!(locate(&state, index), EntryLocation::Absent);
         is_present.then(|| state.term_of(index))
     }
 
     /// The base offset of an entry, or the log's end offset if the entry is absent or unreadable.
     pub fn offset_at(&self, index: u64) -> i64 {
         self.offset_in_memory(index)
-            .or_else(|| self.entry_row(index).map(|row| row.base_offset))
+            .or_else(|| {
+                self.index_entry(index)
+                    .map(|index_entry| index_entry.base_offset)
+            })
             .unwrap_or_else(|| self.bounds().end_offset)
     }
 
     /// [`Log::offset_at`], if it reads no file: in the tail, and at the start of the log, a segment or a term.
     pub fn offset_in_memory(&self, index: u64) -> Option<i64> {
         let state = self.0.state.lock();
-        match place_of(&state, index) {
-            Place::Nowhere => Some(state.end_offset),
-            Place::Tail => state.row(index).ok()?.map(|row| row.base_offset),
-            Place::Segment(s) if s.file.base_index == index => Some(s.file.base_offset),
-            Place::Segment(_) if state.first_index() == index => Some(state.start_offset),
-            Place::Segment(_) => {
+        match locate(&state, index) {
+            EntryLocation::Absent => Some(state.end_offset),
+            EntryLocation::Tail => state
+                .index_entry(index)
+                .ok()?
+                .map(|index_entry| index_entry.base_offset),
+            EntryLocation::Segment(s) if s.file.base_index == index => Some(s.file.base_offset),
+            EntryLocation::Segment(_) if state.first_index() == index => Some(state.start_offset),
+            EntryLocation::Segment(_) => {
                 let at = state.terms.binary_search_by_key(&index, |t| t.index).ok()?;
                 Some(state.terms[at].offset)
             }
@@ -41,18 +47,18 @@ impl Log {
 
     /// Whether the index of an entry's segment is known to be in memory, up to that entry. This is
     /// a hint.
-    pub fn are_rows_cached(&self, index: u64) -> bool {
+    pub fn is_index_cached(&self, index: u64) -> bool {
         self.segment_outside_tail(index)
             .is_none_or(|segment| segment.file.is_index_cached())
     }
 
     /// Loads the index of an entry's segment, up to that entry. Blocks on the disk.
-    pub fn prefetch_rows(&self, index: u64) {
+    pub fn prefetch_index(&self, index: u64) {
         if let Some(segment) = self.segment_outside_tail(index)
-            && let Ok((rows, ledger)) = segment.readable()
+            && let Ok((entry_count, segment_index)) = segment.readable_index()
         {
-            let end = rows.min(index - segment.file.base_index + 1);
-            let _ = (0..end).try_for_each(|ordinal| ledger.row(ordinal).map(|_| ()));
+            let end = entry_count.min(index - segment.file.base_index + 1);
+            let _ = (0..end).try_for_each(|ordinal| segment_index.entry(ordinal).map(|_| ()));
         }
     }
 
@@ -63,22 +69,22 @@ impl Log {
         drop(state);
         for index in indexes.into_iter().rev() {
             if self
-                .written_row(index)
-                .is_some_and(|row| row.kind == Kind::Control(number))
+                .written_index_entry(index)
+                .is_some_and(|index_entry| index_entry.kind == LogEntryKind::Control(number))
             {
                 break;
             }
         }
     }
 
-    fn written_row(&self, index: u64) -> Option<Row> {
+    fn written_index_entry(&self, index: u64) -> Option<IndexEntry> {
         let segment = self.segment_outside_tail(index)?;
-        let (rows, ledger) = segment.readable().ok()?;
+        let (entry_count, segment_index) = segment.readable_index().ok()?;
         let ordinal = index - segment.file.base_index;
-        if ordinal >= rows {
+        if ordinal >= entry_count {
             return None;
         }
-        ledger.row(ordinal).ok()
+        segment_index.entry(ordinal).ok()
     }
 
     /// The segment of an entry, unless the tail has all of it.
@@ -88,6 +94,6 @@ impl Log {
         let is_in_tail = state
             .tail_first()
             .is_some_and(|first| first <= segment.file.base_index);
-        (!is_in_tail && segment.readable_rows() > 0).then(|| segment.clone())
+        (!is_in_tail && segment.readable_count() > 0).then(|| segment.clone())
     }
 }

@@ -1,6 +1,6 @@
 //! An open file of the simulated disk. `sim` decides what survives a power cut.
 
-use super::Disk;
+use super::SimDisk;
 use crate::vfs::{Mapped, VfsFile};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(super) struct SimFile {
-    pub disk: Arc<Mutex<Disk>>,
+    pub disk: Arc<Mutex<SimDisk>>,
     pub inode: u64,
     pub boot: u64,
     pub direct: bool,
@@ -17,9 +17,9 @@ pub(super) struct SimFile {
 }
 
 impl SimFile {
-    fn with<T>(&self, f: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(&self, f: impl FnOnce(&mut SimDisk) -> io::Result<T>) -> io::Result<T> {
         let mut disk = self.disk.lock();
-        disk.alive(self.boot)?;
+        disk.check_alive(self.boot)?;
         f(&mut disk)
     }
 

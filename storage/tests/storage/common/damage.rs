@@ -1,6 +1,6 @@
 //! Data directories left by workloads, and ways to corrupt their files.
 
-use super::{ROOT, Rng, World, overwrite};
+use super::{ROOT, Rng, Workload, overwrite};
 use logd_storage::vfs::{SimFs, Vfs};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -13,21 +13,21 @@ pub const SEEDS: usize = 8;
 pub type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// The files that a workload left, and the states that its logs may have.
-pub struct Made {
+pub struct Fixture {
     pub files: Files,
-    pub world: World,
+    pub world: Workload,
 }
 
-pub fn made(n: usize) -> &'static Made {
-    static MADE: [OnceLock<Made>; SEEDS] = [const { OnceLock::new() }; SEEDS];
-    MADE[n].get_or_init(|| {
+pub fn fixture(n: usize) -> &'static Fixture {
+    static FIXTURES: [OnceLock<Fixture>; SEEDS] = [const { OnceLock::new() }; SEEDS];
+    FIXTURES[n].get_or_init(|| {
         let seed = 100 + n as u64;
         let fs = SimFs::new(seed);
         let mut world = match n {
-            ..4 => World::default(),
-            4 | 5 => World::that_places(),
-            6 => World::with_large_entries(),
-            _ => World::that_places_large_entries(),
+            ..4 => Workload::default(),
+            4 | 5 => Workload::with_bypass(),
+            6 => Workload::with_large_entries(),
+            _ => Workload::with_bypass_and_large_entries(),
         };
         let disk = world.open(&fs).unwrap();
         let mut rng = Rng(seed);
@@ -43,7 +43,7 @@ pub fn made(n: usize) -> &'static Made {
         }
         fs.reboot();
         let files = files_of(&fs);
-        Made { files, world }
+        Fixture { files, world }
     })
 }
 
@@ -114,12 +114,12 @@ pub fn apply(files: &mut Files, which: usize, damage: &Damage) {
         Damage::ExtendByNoise(seed, n) => bytes.extend(noise(*seed, *n)),
         Damage::ExtendByZeros(n) => bytes.resize(len + n, 0),
         Damage::Zero(at, n) => {
-            let places = bytes.iter_mut().skip(at % len).take(*n);
-            places.for_each(|b| *b = 0);
+            let targets = bytes.iter_mut().skip(at % len).take(*n);
+            targets.for_each(|b| *b = 0);
         }
         Damage::Noise(seed, at, n) => {
-            let places = bytes.iter_mut().skip(at % len).take(*n);
-            places
+            let targets = bytes.iter_mut().skip(at % len).take(*n);
+            targets
                 .zip(noise(*seed, *n))
                 .for_each(|(b, noise)| *b = noise);
         }

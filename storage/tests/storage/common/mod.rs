@@ -2,12 +2,13 @@
 //! so which states recovery may produce.
 
 pub mod damage;
-pub mod offer;
+pub mod transfer;
 
 use bytes::Bytes;
-use logd_storage::vfs::{Open, SimFs, Vfs};
+use logd_storage::vfs::{OpenFlags, SimFs, Vfs};
 use logd_storage::{
-    Disk, DiskOptions, Done, Entry, EntryId, Kind, Log, LogKey, LogOptions, OpenError, Pump,
+    Disk, DiskOptions, DoneCallback, Entry, EntryId, Log, LogEntryKind, LogKey, LogOptions,
+    OpenError, Pump,
 };
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -42,7 +43,7 @@ pub fn disk_options() -> DiskOptions {
         wal_budget_bytes: 512 << 10,
         tail_budget_bytes: 64 << 10,
         reserve_bytes: 0,
-        placed_bytes_min: 600,
+        bypass_bytes_min: 600,
         pump: Pump::Manual,
         ..DiskOptions::default()
     }
@@ -69,13 +70,13 @@ pub fn key(n: usize) -> LogKey {
 
 /// What a log holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Held {
+pub struct LogSnapshot {
     pub entries: BTreeMap<u64, (u64, u8, i64, Vec<u8>)>,
     pub purged: Option<EntryId>,
     pub vote: Option<Vec<u8>>,
 }
 
-impl Held {
+impl LogSnapshot {
     fn last(&self) -> Option<EntryId> {
         let newest = self.entries.iter().next_back().map(|(index, e)| EntryId {
             term: e.0,
@@ -88,19 +89,19 @@ impl Held {
 /// One log's history: the state after each operation, and how many operations are acknowledged.
 #[derive(Default)]
 struct History {
-    states: Vec<Held>,
+    states: Vec<LogSnapshot>,
     end_offset: i64,
     acknowledged: Arc<AtomicUsize>,
 }
 
 impl History {
-    fn now(&self) -> Held {
+    fn now(&self) -> LogSnapshot {
         self.states.last().cloned().unwrap_or_default()
     }
 
     /// Records an operation that leads to `state`. The returned callback counts it as acknowledged
     /// on success.
-    fn ask(&mut self, state: Held) -> Done {
+    fn submit(&mut self, state: LogSnapshot) -> DoneCallback {
         self.states.push(state);
         let (number, acknowledged) = (self.states.len(), self.acknowledged.clone());
         Box::new(move |result| {
@@ -117,13 +118,13 @@ impl History {
 }
 
 #[derive(Default)]
-pub struct World {
+pub struct Workload {
     logs: BTreeMap<usize, History>,
     term: u64,
     /// Some entries need more than a file of the write-ahead log has.
     large: bool,
     /// Some entries go straight to their segments.
-    places: bool,
+    bypasses_wal: bool,
 }
 
 fn data(id: EntryId, base_offset: i64, large: bool, rng: &mut Rng) -> Entry {
@@ -138,7 +139,7 @@ fn data(id: EntryId, base_offset: i64, large: bool, rng: &mut Rng) -> Entry {
     let head = whole.split_to(rng.below(64));
     Entry {
         id,
-        kind: Kind::Data,
+        kind: LogEntryKind::Data,
         base_offset,
         records: 1 + rng.below(5) as u32,
         max_timestamp: id.index as i64 * 10,
@@ -151,7 +152,7 @@ fn control(id: EntryId, base_offset: i64) -> Entry {
     let body = Bytes::from(format!("control {}", id.index));
     Entry {
         id,
-        kind: Kind::Control(1),
+        kind: LogEntryKind::Control(1),
         base_offset,
         records: 0,
         max_timestamp: -1,
@@ -162,8 +163,8 @@ fn control(id: EntryId, base_offset: i64) -> Entry {
 
 fn held(e: &Entry) -> (u64, u8, i64, Vec<u8>) {
     let kind = match e.kind {
-        Kind::Data => 255,
-        Kind::Control(n) => n,
+        LogEntryKind::Data => 255,
+        LogEntryKind::Control(n) => n,
     };
     (
         e.id.term,
@@ -173,7 +174,7 @@ fn held(e: &Entry) -> (u64, u8, i64, Vec<u8>) {
     )
 }
 
-impl World {
+impl Workload {
     pub fn with_large_entries() -> Self {
         Self {
             large: true,
@@ -181,16 +182,16 @@ impl World {
         }
     }
 
-    pub fn that_places() -> Self {
+    pub fn with_bypass() -> Self {
         Self {
-            places: true,
+            bypasses_wal: true,
             ..Self::default()
         }
     }
 
-    pub fn that_places_large_entries() -> Self {
+    pub fn with_bypass_and_large_entries() -> Self {
         Self {
-            places: true,
+            bypasses_wal: true,
             ..Self::with_large_entries()
         }
     }
@@ -198,8 +199,8 @@ impl World {
     /// Like [`open`], and enables the WAL bypass if this workload uses it.
     pub fn open(&self, fs: &SimFs) -> Result<Disk, String> {
         let disk = open(fs).map_err(|e| e.to_string())?;
-        if self.places {
-            disk.write_once().map_err(|e| e.to_string())?;
+        if self.bypasses_wal {
+            disk.enable_wal_bypass().map_err(|e| e.to_string())?;
         }
         Ok(disk)
     }
@@ -212,7 +213,7 @@ impl World {
         let Ok(log) = disk.open_log(key(n), log_options()) else {
             return false;
         };
-        let took = match rng.below(20) {
+        let accepted = match rng.below(20) {
             0..=10 => self.append(&log, n, rng),
             11..=12 => self.vote(&log, n, rng),
             13 => self.truncate(&log, n, rng),
@@ -227,7 +228,7 @@ impl World {
         if rng.below(3) > 0 {
             disk.pump();
         }
-        took
+        accepted
     }
 
     fn append(&mut self, log: &Log, n: usize, rng: &mut Rng) -> bool {
@@ -256,13 +257,13 @@ impl World {
             entries.push(entry);
         }
         history.end_offset = end;
-        let done = history.ask(state);
-        let took = log.append(entries, done).is_ok();
-        if !took {
+        let done = history.submit(state);
+        let accepted = log.append(entries, done).is_ok();
+        if !accepted {
             history.refused();
             history.end_offset = before;
         }
-        took
+        accepted
     }
 
     fn vote(&mut self, log: &Log, n: usize, rng: &mut Rng) -> bool {
@@ -271,20 +272,20 @@ impl World {
         let rewritten = history.now().vote.filter(|_| drawn.is_multiple_of(3));
         let is_rewrite = rewritten.is_some();
         let vote = rewritten.unwrap_or_else(|| drawn.to_be_bytes().to_vec());
-        let done = history.ask(Held {
+        let done = history.submit(LogSnapshot {
             vote: Some(vote.clone()),
             ..history.now()
         });
-        let took = if is_rewrite {
+        let accepted = if is_rewrite {
             let outcome = log.rewrite_vote(done);
             outcome.map(|had_vote| assert!(had_vote)).is_ok()
         } else {
             log.save_vote(Bytes::from(vote), done).is_ok()
         };
-        if !took {
+        if !accepted {
             history.refused();
         }
-        took
+        accepted
     }
 
     fn truncate(&mut self, log: &Log, n: usize, rng: &mut Rng) -> bool {
@@ -303,15 +304,15 @@ impl World {
         if let Some(first_cut) = cut.values().next() {
             history.end_offset = first_cut.2;
         }
-        let done = history.ask(state);
-        let took = log.truncate_after(Some(keep), done).is_ok();
-        if !took {
+        let done = history.submit(state);
+        let accepted = log.truncate_after(Some(keep), done).is_ok();
+        if !accepted {
             history.refused();
             history.end_offset = before;
         }
         // What replaces the cut tail comes from another leader.
         self.term += 1;
-        took
+        accepted
     }
 
     fn purge(&mut self, log: &Log, n: usize, rng: &mut Rng) -> bool {
@@ -328,12 +329,12 @@ impl World {
         };
         state.entries = state.entries.split_off(&(upto + 1));
         state.purged = Some(id);
-        let done = history.ask(state);
-        let took = log.purge_to(id, done).is_ok();
-        if !took {
+        let done = history.submit(state);
+        let accepted = log.purge_to(id, done).is_ok();
+        if !accepted {
             history.refused();
         }
-        took
+        accepted
     }
 
     pub fn acknowledged(&self) -> usize {
@@ -352,7 +353,7 @@ impl World {
 
     /// Checks that each log is in its last acknowledged state or a later submitted one. Returns the
     /// states.
-    pub fn check(&self, disk: &Disk, when: &str) -> Vec<Held> {
+    pub fn check(&self, disk: &Disk, when: &str) -> Vec<LogSnapshot> {
         let mut found = Vec::new();
         for (n, history) in &self.logs {
             let log = disk
@@ -360,7 +361,7 @@ impl World {
                 .unwrap_or_else(|e| panic!("{when}, log {n}: {e}"));
             let now = read(&log).unwrap_or_else(|e| panic!("{when}, log {n}: {e}"));
             let acknowledged = history.acknowledged.load(Ordering::SeqCst);
-            let empty = Held::default();
+            let empty = LogSnapshot::default();
             let mut allowed = std::iter::once(&empty)
                 .chain(&history.states)
                 .skip(acknowledged);
@@ -378,7 +379,7 @@ impl World {
     }
 
     /// After a crash, takes the recovered states as the new starting point.
-    pub fn settle(&mut self, disk: &Disk, when: &str) {
+    pub fn adopt_recovered_state(&mut self, disk: &Disk, when: &str) {
         let found = self.check(disk, when);
         for ((n, history), now) in self.logs.iter_mut().zip(found) {
             let log = disk.open_log(key(*n), log_options()).unwrap();
@@ -394,12 +395,13 @@ impl World {
     }
 
     /// Whether the workload ever gave the log this state.
-    pub fn was_once(&self, n: usize, held: &Held) -> bool {
-        *held == Held::default() || self.logs.get(&n).is_some_and(|h| h.states.contains(held))
+    pub fn was_once(&self, n: usize, held: &LogSnapshot) -> bool {
+        *held == LogSnapshot::default()
+            || self.logs.get(&n).is_some_and(|h| h.states.contains(held))
     }
 
     /// Checks that every entry that is served was written with these contents.
-    pub fn check_no_lies(&self, disk: &Disk, when: &str) {
+    pub fn check_served_entries(&self, disk: &Disk, when: &str) {
         for (n, history) in &self.logs {
             let Ok(log) = disk.open_log(key(*n), log_options()) else {
                 continue;
@@ -420,12 +422,12 @@ impl World {
 }
 
 /// Reads a whole log both by index and by offset, and checks that the results agree.
-pub fn read(log: &Log) -> Result<Held, String> {
+pub fn read(log: &Log) -> Result<LogSnapshot, String> {
     let bounds = log.bounds();
-    let mut state = Held {
+    let mut state = LogSnapshot {
         vote: log.vote().map(|v| v.to_vec()),
         purged: bounds.purged,
-        ..Held::default()
+        ..LogSnapshot::default()
     };
     let Some(last) = bounds.last.filter(|l| l.index >= bounds.first_index) else {
         return Ok(state);
@@ -472,14 +474,14 @@ pub fn read_everything(disk: &Disk, key: LogKey) {
 }
 
 pub fn overwrite(fs: &SimFs, path: &Path, bytes: &[u8]) {
-    let how = Open {
+    let flags = OpenFlags {
         read: true,
         write: true,
         create: true,
         truncate: true,
-        ..Open::default()
+        ..OpenFlags::default()
     };
-    let file = fs.open(path, how).unwrap();
+    let file = fs.open(path, flags).unwrap();
     file.write_all_at(&[IoSlice::new(bytes)], 0).unwrap();
     file.sync_data().unwrap();
     if let Some(parent) = path.parent() {
@@ -488,7 +490,7 @@ pub fn overwrite(fs: &SimFs, path: &Path, bytes: &[u8]) {
 }
 
 /// Replaces a part of a file by noise, or cuts it, or makes it longer.
-pub fn scribble(fs: &SimFs, path: &Path, rng: &mut Rng) {
+pub fn corrupt_randomly(fs: &SimFs, path: &Path, rng: &mut Rng) {
     let mut bytes = fs.contents(path).unwrap_or_default();
     match rng.below(3) {
         0 => bytes.truncate(rng.below(bytes.len() + 1)),
@@ -514,7 +516,7 @@ pub fn append_one(log: &Log, term: u64, bytes: usize) {
     };
     let entry = Entry {
         id,
-        kind: Kind::Data,
+        kind: LogEntryKind::Data,
         base_offset: bounds.end_offset,
         records: 1,
         max_timestamp: id.index as i64 * 10,
@@ -528,7 +530,7 @@ pub fn append_one(log: &Log, term: u64, bytes: usize) {
 pub fn entry(index: u64) -> Entry {
     Entry {
         id: EntryId { term: 1, index },
-        kind: Kind::Data,
+        kind: LogEntryKind::Data,
         base_offset: index as i64,
         records: 1,
         max_timestamp: -1,

@@ -4,28 +4,28 @@
 
 mod vector;
 
-use crate::common::offer::Offer;
+use crate::common::transfer::Transfer;
 use crate::common::{disk_options, key, log_options, open};
 use bytes::Bytes;
 use logd_storage::vfs::{Fault, SimFs};
-use logd_storage::{Disk, Done, Entry, EntryId, Kind, Log};
+use logd_storage::{Disk, DoneCallback, Entry, EntryId, Log, LogEntryKind};
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use vector::{Held, Model};
+use vector::{Model, ModelEntry};
 
 const LOGS: usize = 3;
 /// The first entry of a log may have any index.
 const FIRST_INDEX: [u64; LOGS] = [0, 1, 7];
 /// The log whose purged entries move into a base.
-const KEEPS: usize = 2;
+const LOG_WITH_BASE: usize = 2;
 
 #[derive(Debug, Clone)]
 enum Op {
     Append {
         log: usize,
         new_term: bool,
-        entries: Vec<New>,
+        entries: Vec<EntrySpec>,
     },
     Vote(usize, u8),
     /// Drops this many entries from the end.
@@ -44,7 +44,7 @@ enum Op {
     /// A leader's files take the place of the log that keeps a base, which may have been deleted before.
     Files {
         deleted: bool,
-        entries: Vec<New>,
+        entries: Vec<EntrySpec>,
     },
     Pump,
     Checkpoint,
@@ -58,21 +58,21 @@ enum Op {
 }
 
 #[derive(Debug, Clone)]
-struct New {
+struct EntrySpec {
     bytes: usize,
     records: u32,
     timestamp: i64,
     control: bool,
 }
 
-fn new_entry() -> impl Strategy<Value = New> {
+fn new_entry() -> impl Strategy<Value = EntrySpec> {
     (
         1usize..3_000,
         1u32..6,
         -1i64..40,
         prop::bool::weighted(0.15),
     )
-        .prop_map(|(bytes, records, timestamp, control)| New {
+        .prop_map(|(bytes, records, timestamp, control)| EntrySpec {
             bytes,
             records,
             timestamp,
@@ -90,7 +90,7 @@ fn op() -> impl Strategy<Value = Op> {
         3 => (log.clone(), 0usize..130).prop_map(|(l, n)| Op::Purge(l, n)),
         1 => (log.clone(), 0usize..130).prop_map(|(l, n)| Op::Snapshot(l, n)),
         1 => log.clone().prop_map(Op::Roll),
-        3 => (0usize..60).prop_map(|percent| Op::Purge(KEEPS, percent)),
+        3 => (0usize..60).prop_map(|percent| Op::Purge(LOG_WITH_BASE, percent)),
         3 => (0usize..4, 1usize..4, any::<u64>())
             .prop_map(|(from, count, pick)| Op::Rewrite(from, count, pick)),
         1 => (0usize..60).prop_map(Op::Floor),
@@ -107,12 +107,12 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 /// A log's models since the last acknowledgement, the newest last.
-struct Life {
+struct History {
     models: Vec<Model>,
     acknowledged: Arc<AtomicUsize>,
 }
 
-impl Life {
+impl History {
     fn from(model: Model) -> Self {
         Self {
             models: vec![model],
@@ -125,7 +125,7 @@ impl Life {
     }
 
     /// Records the next state, and returns the callback for the operation that leads to it.
-    fn becomes(&mut self, model: Model) -> Done {
+    fn submit(&mut self, model: Model) -> DoneCallback {
         let (number, acknowledged) = (self.models.len(), self.acknowledged.clone());
         self.models.push(model);
         Box::new(move |result| {
@@ -141,26 +141,26 @@ impl Life {
     }
 }
 
-struct World {
+struct Simulation {
     fs: SimFs,
     disk: Option<Disk>,
-    lives: Vec<Life>,
+    histories: Vec<History>,
     term: u64,
     floor: i64,
     /// A power cut is scheduled or has happened, so nothing is compared, and operations may fail.
-    doomed: bool,
+    is_power_failing: bool,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let fs = SimFs::new(seed);
         Self {
             disk: Some(open(&fs).unwrap()),
             fs,
-            lives: (0..LOGS).map(|_| Life::from(Model::default())).collect(),
+            histories: (0..LOGS).map(|_| History::from(Model::default())).collect(),
             term: 1,
             floor: 0,
-            doomed: false,
+            is_power_failing: false,
         }
     }
 
@@ -171,13 +171,13 @@ impl World {
     fn log(&self, n: usize) -> Option<Log> {
         match self.disk().open_log(key(n), log_options()) {
             Ok(log) => {
-                if n == KEEPS {
+                if n == LOG_WITH_BASE {
                     log.set_floor(self.floor);
                 }
                 Some(log)
             }
             Err(e) => {
-                assert!(self.doomed, "a healthy disk opens its logs: {e}");
+                assert!(self.is_power_failing, "a healthy disk opens its logs: {e}");
                 None
             }
         }
@@ -188,13 +188,13 @@ impl World {
         &mut self,
         n: usize,
         model: Model,
-        to: impl FnOnce(&Log, Done) -> Result<(), String>,
+        to: impl FnOnce(&Log, DoneCallback) -> Result<(), String>,
     ) {
         let Some(log) = self.log(n) else { return };
-        let done = self.lives[n].becomes(model);
+        let done = self.histories[n].submit(model);
         if let Err(e) = to(&log, done) {
-            assert!(self.doomed, "a healthy disk takes it: {e}");
-            self.lives[n].models.pop();
+            assert!(self.is_power_failing, "a healthy disk takes it: {e}");
+            self.histories[n].models.pop();
         }
     }
 
@@ -206,7 +206,7 @@ impl World {
                 entries,
             } => self.append(log, new_term, &entries),
             Op::Vote(n, vote) => {
-                let mut model = self.lives[n].now();
+                let mut model = self.histories[n].now();
                 model.vote = Some(vote);
                 self.change(n, model, |log, done| {
                     log.save_vote(Bytes::copy_from_slice(&[vote]), done)
@@ -226,7 +226,7 @@ impl World {
             Op::Delete(n) => self.delete(n),
             Op::Files { deleted, entries } => {
                 if deleted {
-                    self.delete(KEEPS);
+                    self.delete(LOG_WITH_BASE);
                 }
                 self.take_files(entries);
             }
@@ -235,25 +235,25 @@ impl World {
             }
             Op::Checkpoint => {
                 let outcome = self.disk().checkpoint();
-                assert!(outcome.is_ok() || self.doomed, "{outcome:?}");
+                assert!(outcome.is_ok() || self.is_power_failing, "{outcome:?}");
             }
             Op::Close => {
                 let outcome = self.disk.take().unwrap().close();
-                assert!(outcome.is_ok() || self.doomed, "{outcome:?}");
-                self.reopen(self.doomed);
+                assert!(outcome.is_ok() || self.is_power_failing, "{outcome:?}");
+                self.reopen(self.is_power_failing);
             }
-            Op::Kill => self.reopen(self.doomed),
+            Op::Kill => self.reopen(self.is_power_failing),
             Op::PowerLoss => self.reopen(true),
             Op::PowerLossSoon(n) => {
                 self.fs.inject(Fault::PowerAfter(n));
-                self.doomed = true;
+                self.is_power_failing = true;
             }
         }
     }
 
-    fn append(&mut self, n: usize, new_term: bool, entries: &[New]) {
+    fn append(&mut self, n: usize, new_term: bool, entries: &[EntrySpec]) {
         self.term += u64::from(new_term);
-        let mut model = self.lives[n].now();
+        let mut model = self.histories[n].now();
         let (mut given, mut parts) = (Vec::new(), Vec::new());
         for new in entries {
             parts.push(model.clone());
@@ -267,24 +267,24 @@ impl World {
             model.entries.push(held);
         }
         // Until it is acknowledged, a power loss may leave the first entries of it.
-        let before = self.lives[n].models.len();
-        self.lives[n].models.extend(parts.into_iter().skip(1));
-        let with_parts = self.lives[n].models.len();
+        let before = self.histories[n].models.len();
+        self.histories[n].models.extend(parts.into_iter().skip(1));
+        let with_parts = self.histories[n].models.len();
         self.change(n, model, |log, done| {
             log.append(given, done).map_err(|e| e.to_string())
         });
-        if self.lives[n].models.len() == with_parts {
-            self.lives[n].models.truncate(before);
+        if self.histories[n].models.len() == with_parts {
+            self.histories[n].models.truncate(before);
         }
     }
 
     fn truncate(&mut self, n: usize, count: usize) {
-        let mut model = self.lives[n].now();
+        let mut model = self.histories[n].now();
         let begins = model.raft_start();
         let left = model.entries.len().saturating_sub(count);
         model.entries.truncate(left);
         let keep = model.last().map(|l| l.index);
-        model.end = model.entries.last().map_or(begins, Held::end);
+        model.end = model.entries.last().map_or(begins, ModelEntry::end);
         // What comes instead is another leader's.
         self.term += 1;
         self.change(n, model, |log, done| {
@@ -293,14 +293,15 @@ impl World {
     }
 
     fn purge(&mut self, n: usize, percent: usize) {
-        let mut model = self.lives[n].now();
+        let mut model = self.histories[n].now();
         let upto = match (model.at(percent), model.entries.last()) {
             (Some(held), _) => held.id,
             (None, Some(last)) => last.id,
             (None, None) => return,
         };
-        if n == KEEPS {
-            return self.settle(|log, done| log.purge_to(upto, done).map_err(|e| e.to_string()));
+        if n == LOG_WITH_BASE {
+            return self
+                .move_to_base(|log, done| log.purge_to(upto, done).map_err(|e| e.to_string()));
         }
         model.purge(upto);
         self.change(n, model, |log, done| {
@@ -309,18 +310,20 @@ impl World {
     }
 
     /// Runs an operation that moves entries into the base. The log decides how many.
-    fn settle(&mut self, to: impl FnOnce(&Log, Done) -> Result<(), String>) {
-        let Some(log) = self.log(KEEPS) else { return };
-        let before = self.lives[KEEPS].now();
-        let done = self.lives[KEEPS].becomes(before.clone());
+    fn move_to_base(&mut self, to: impl FnOnce(&Log, DoneCallback) -> Result<(), String>) {
+        let Some(log) = self.log(LOG_WITH_BASE) else {
+            return;
+        };
+        let before = self.histories[LOG_WITH_BASE].now();
+        let done = self.histories[LOG_WITH_BASE].submit(before.clone());
         if let Err(e) = to(&log, done) {
-            assert!(self.doomed, "a healthy disk takes it: {e}");
-            self.lives[KEEPS].models.pop();
+            assert!(self.is_power_failing, "a healthy disk takes it: {e}");
+            self.histories[LOG_WITH_BASE].models.pop();
             return;
         }
         let bounds = log.bounds();
         let mut after = before.clone();
-        after.settle(bounds.purged, bounds.start_offset);
+        after.move_to_base(bounds.purged, bounds.start_offset);
         let kept = before
             .all()
             .into_iter()
@@ -329,27 +332,27 @@ impl World {
             assert!(held.base >= bounds.start_offset, "{held:?} went");
         }
         assert!(before.purged <= after.purged);
-        *self.lives[KEEPS].models.last_mut().unwrap() = after;
+        *self.histories[LOG_WITH_BASE].models.last_mut().unwrap() = after;
     }
 
     fn raise_floor(&mut self, percent: usize) {
-        let model = self.lives[KEEPS].now();
+        let model = self.histories[LOG_WITH_BASE].now();
         let all = model.all();
         let to = all.get(all.len() * percent / 100).map_or(0, |e| e.base);
         self.floor = self.floor.max(to);
-        self.settle(|log, done| {
+        self.move_to_base(|log, done| {
             let dropped = log.drop_below_floor(done);
             dropped.map(|_| ()).map_err(|e| e.to_string())
         });
     }
 
     fn snapshot(&mut self, n: usize, percent: usize) {
-        let mut model = self.lives[n].now();
+        let mut model = self.histories[n].now();
         let inside = model.at(percent).filter(|h| model.last() != Some(h.id));
         let (upto, next_offset) = match inside {
-            Some(held) if n == KEEPS => {
+            Some(held) if n == LOG_WITH_BASE => {
                 let (upto, end) = (held.id, held.end());
-                return self.settle(|log, done| {
+                return self.move_to_base(|log, done| {
                     log.install_snapshot(upto, end, Bytes::from_static(b"state"), None, done)
                         .map_err(|e| e.to_string())
                 });
@@ -379,31 +382,33 @@ impl World {
 
     /// Entries that storage was given go through the same choice as those of the model.
     fn rewrite(&mut self, from: usize, count: usize, pick: u64) {
-        let Some(log) = self.log(KEEPS) else { return };
+        let Some(log) = self.log(LOG_WITH_BASE) else {
+            return;
+        };
         let base = log.base_segments();
         let group: Vec<_> = base.into_iter().skip(from).take(count).collect();
         let Some(last) = group.last().map(|s| s.info().last) else {
             return;
         };
         let first = group.first().map_or(0, |s| s.info().base_offset);
-        let mut model = self.lives[KEEPS].now();
+        let mut model = self.histories[LOG_WITH_BASE].now();
         for held in &mut model.base {
             if held.base >= first && held.id.index <= last.index {
-                (held.payload, held.timestamp) = chosen(&held.payload, held.timestamp, pick);
+                (held.payload, held.timestamp) = retained(&held.payload, held.timestamp, pick);
             }
         }
         model.base.retain(|held| !held.payload.is_empty());
-        self.change(KEEPS, model, |log, done| {
+        self.change(LOG_WITH_BASE, model, |log, done| {
             let mut rewriter = log.rewriter(&group).map_err(|e| e.to_string())?;
             for segment in &group {
                 for entry in segment.entries().map_err(|e| e.to_string())? {
-                    let (row, bytes) = entry.map_err(|e| e.to_string())?;
-                    if row.kind != Kind::Data {
+                    let (index_entry, bytes) = entry.map_err(|e| e.to_string())?;
+                    if index_entry.kind != LogEntryKind::Data {
                         continue;
                     }
-                    let (bytes, timestamp) = chosen(&bytes, row.max_timestamp, pick);
+                    let (bytes, timestamp) = retained(&bytes, index_entry.max_timestamp, pick);
                     if !bytes.is_empty() {
-                        let pushed = rewriter.push(&row, &bytes, timestamp);
+                        let pushed = rewriter.push(&index_entry, &bytes, timestamp);
                         pushed.map_err(|e| e.to_string())?;
                     }
                 }
@@ -414,14 +419,14 @@ impl World {
         });
     }
 
-    fn take_files(&mut self, entries: Vec<New>) {
+    fn take_files(&mut self, entries: Vec<EntrySpec>) {
         self.term += 1;
         let mut model = Model {
-            vote: self.lives[KEEPS].now().vote,
+            vote: self.histories[LOG_WITH_BASE].now().vote,
             ..Model::default()
         };
         for (index, new) in (0..).zip(entries) {
-            let new = New {
+            let new = EntrySpec {
                 control: false,
                 ..new
             };
@@ -430,11 +435,13 @@ impl World {
             model.end = held.end();
             model.base.push(held);
         }
-        let offer = Offer::of(key(KEEPS), model.base.iter().map(entry).collect());
-        model.purged = Some(offer.upto);
-        self.change(KEEPS, model, |log, done| {
-            let files = offer.copy(log, |_| {}).map_err(|e| e.to_string())?;
-            offer.install(log, files, done).map_err(|e| e.to_string())
+        let transfer = Transfer::of(key(LOG_WITH_BASE), model.base.iter().map(entry).collect());
+        model.purged = Some(transfer.upto);
+        self.change(LOG_WITH_BASE, model, |log, done| {
+            let files = transfer.copy(log, |_| {}).map_err(|e| e.to_string())?;
+            transfer
+                .install(log, files, done)
+                .map_err(|e| e.to_string())
         });
     }
 
@@ -442,14 +449,14 @@ impl World {
         let outcome = self.disk().delete_log(key(n));
         match outcome {
             Ok(()) => {
-                self.lives[n] = Life::from(Model::default());
-                if n == KEEPS {
+                self.histories[n] = History::from(Model::default());
+                if n == LOG_WITH_BASE {
                     self.floor = 0;
                 }
             }
             Err(e) => {
-                assert!(self.doomed, "a healthy disk deletes: {e}");
-                drop(self.lives[n].becomes(Model::default()));
+                assert!(self.is_power_failing, "a healthy disk deletes: {e}");
+                drop(self.histories[n].submit(Model::default()));
             }
         }
     }
@@ -459,11 +466,11 @@ impl World {
         if power_loss {
             self.fs.reboot();
         }
-        self.doomed = false;
+        self.is_power_failing = false;
         self.disk = Some(open(&self.fs).unwrap_or_else(|e| panic!("{e}")));
         for n in 0..LOGS {
             let log = self.log(n).unwrap();
-            let candidates = self.lives[n].candidates();
+            let candidates = self.histories[n].candidates();
             let differences: Vec<_> = candidates.iter().map(|m| m.differs(&log)).collect();
             let Some(at) = differences.iter().position(Option::is_none) else {
                 panic!(
@@ -473,19 +480,19 @@ impl World {
             };
             let (model, bounds) = (candidates[at].clone(), log.bounds());
             assert_eq!(bounds.durable, bounds.last, "what was recovered is durable");
-            self.lives[n] = Life::from(model);
+            self.histories[n] = History::from(model);
         }
         // What was lost may have been of this term.
         self.term += 1;
     }
 
     fn compare(&self) {
-        if self.doomed {
+        if self.is_power_failing {
             return;
         }
-        for (n, life) in self.lives.iter().enumerate() {
+        for (n, history) in self.histories.iter().enumerate() {
             let log = self.log(n).unwrap();
-            if let Some(difference) = life.now().differs(&log) {
+            if let Some(difference) = history.now().differs(&log) {
                 panic!("log {n}: {difference}");
             }
         }
@@ -493,7 +500,7 @@ impl World {
 }
 
 /// What a rewrite leaves of an entry: nothing, a part, or all.
-fn chosen(bytes: &[u8], timestamp: i64, pick: u64) -> (Vec<u8>, i64) {
+fn retained(bytes: &[u8], timestamp: i64, pick: u64) -> (Vec<u8>, i64) {
     let sum = bytes
         .iter()
         .fold(pick, |sum, b| sum.wrapping_mul(31) ^ u64::from(*b));
@@ -504,15 +511,15 @@ fn chosen(bytes: &[u8], timestamp: i64, pick: u64) -> (Vec<u8>, i64) {
     }
 }
 
-fn held(id: EntryId, base: i64, new: &New) -> Held {
+fn held(id: EntryId, base: i64, new: &EntrySpec) -> ModelEntry {
     let seed = (id.index * 31 + id.term * 7) as usize;
     let control = new.control;
-    Held {
+    ModelEntry {
         id,
         kind: if control {
-            Kind::Control(3)
+            LogEntryKind::Control(3)
         } else {
-            Kind::Data
+            LogEntryKind::Data
         },
         base,
         records: if control { 0 } else { new.records },
@@ -521,7 +528,7 @@ fn held(id: EntryId, base: i64, new: &New) -> Held {
     }
 }
 
-fn entry(held: &Held) -> Entry {
+fn entry(held: &ModelEntry) -> Entry {
     let mut body = Bytes::from(held.payload.clone());
     let head = body.split_to(body.len().min(61));
     Entry {
@@ -540,7 +547,7 @@ proptest! {
     #[test]
     fn a_log_is_what_a_vector_is(seed in any::<u64>(), ops in prop::collection::vec(op(), 1..60)) {
         assert!(disk_options().wal_file_bytes < 1 << 20, "files are small enough to be used again");
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         for op in ops {
             world.step(op);
             world.compare();

@@ -1,39 +1,39 @@
 //! A log modeled as a vector, and its comparison with every kind of read.
 
-use logd_storage::{EntryId, Kind, Log, Row, TermStart};
+use logd_storage::{EntryId, IndexEntry, Log, LogEntryKind, TermStart};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Held {
+pub struct ModelEntry {
     pub id: EntryId,
-    pub kind: Kind,
+    pub kind: LogEntryKind,
     pub base: i64,
     pub records: u32,
     pub timestamp: i64,
     pub payload: Vec<u8>,
 }
 
-impl Held {
+impl ModelEntry {
     pub fn end(&self) -> i64 {
         self.base + i64::from(self.records)
     }
 
     pub fn data(&self) -> &[u8] {
         match self.kind {
-            Kind::Data => &self.payload,
-            Kind::Control(_) => &[],
+            LogEntryKind::Data => &self.payload,
+            LogEntryKind::Control(_) => &[],
         }
     }
 
-    pub fn is(&self, row: &Row) -> bool {
+    pub fn is(&self, index_entry: &IndexEntry) -> bool {
         (self.id, self.base, self.records, self.timestamp, self.kind)
             == (
-                row.id(),
-                row.base_offset,
-                row.records,
-                row.max_timestamp,
-                row.kind,
+                index_entry.id(),
+                index_entry.base_offset,
+                index_entry.records,
+                index_entry.max_timestamp,
+                index_entry.kind,
             )
-            && row.length as usize == self.data().len()
+            && index_entry.length as usize == self.data().len()
     }
 }
 
@@ -41,8 +41,8 @@ impl Held {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Model {
     /// What is left of purged entries.
-    pub base: Vec<Held>,
-    pub entries: Vec<Held>,
+    pub base: Vec<ModelEntry>,
+    pub entries: Vec<ModelEntry>,
     pub purged: Option<EntryId>,
     pub start: i64,
     pub end: i64,
@@ -66,18 +66,18 @@ impl Model {
     }
 
     /// Purged entries become the base; what of it lies before `start` goes.
-    pub fn settle(&mut self, purged: Option<EntryId>, start: i64) {
+    pub fn move_to_base(&mut self, purged: Option<EntryId>, start: i64) {
         let first = purged.map_or(0, |p| p.index + 1);
         let entries = std::mem::take(&mut self.entries);
         let (below, above) = entries.into_iter().partition(|e| e.id.index < first);
         self.entries = above;
-        self.base.extend::<Vec<Held>>(below);
+        self.base.extend::<Vec<ModelEntry>>(below);
         self.base
             .retain(|e| e.base >= start && !e.data().is_empty());
         (self.purged, self.start) = (purged, start);
     }
 
-    pub fn all(&self) -> Vec<&Held> {
+    pub fn all(&self) -> Vec<&ModelEntry> {
         self.base.iter().chain(&self.entries).collect()
     }
 
@@ -97,7 +97,7 @@ impl Model {
     }
 
     /// The entry at this percentage of the log; `None` beyond the last one.
-    pub fn at(&self, percent: usize) -> Option<&Held> {
+    pub fn at(&self, percent: usize) -> Option<&ModelEntry> {
         self.entries.get(self.entries.len() * percent / 100)
     }
 
@@ -161,7 +161,7 @@ impl Model {
     pub fn differs_by_index(&self, log: &Log) -> Option<String> {
         let mut next = self.first_index();
         for held in &self.entries {
-            let Some(row) = log.entry_row(held.id.index).filter(|r| held.is(r)) else {
+            let Some(index_entry) = log.index_entry(held.id.index).filter(|r| held.is(r)) else {
                 return Some(format!("the row of {held:?}"));
             };
             let some = log.entries(next, next + 1, 1).unwrap();
@@ -170,12 +170,12 @@ impl Model {
             };
             let payload = [&entry.head[..], &entry.body[..]].concat();
             if payload != held.payload || entry.id != held.id {
-                return Some(format!("the payload of {row:?}"));
+                return Some(format!("the payload of {index_entry:?}"));
             }
             next += 1;
         }
-        log.entry_row(next)
-            .map(|row| format!("{row:?} is too much"))
+        log.index_entry(next)
+            .map(|index_entry| format!("{index_entry:?} is too much"))
     }
 
     pub fn differs_by_offset(&self, log: &Log) -> Option<String> {
@@ -187,14 +187,17 @@ impl Model {
             return Some("it reads outside its offsets".into());
         }
         let nowhere = [self.start - 1, self.end];
-        if let Some(row) = nowhere.iter().find_map(|o| log.row_at_offset(*o)) {
-            return Some(format!("{row:?} outside its offsets"));
+        if let Some(index_entry) = nowhere.iter().find_map(|o| log.entry_at_offset(*o)) {
+            return Some(format!("{index_entry:?} outside its offsets"));
         }
         let all = self.all();
         for (at, held) in all.iter().enumerate() {
             let rest = &all[at..];
             for offset in held.base..held.end() {
-                if !log.row_at_offset(offset).is_some_and(|row| held.is(&row)) {
+                if !log
+                    .entry_at_offset(offset)
+                    .is_some_and(|index_entry| held.is(&index_entry))
+                {
                     return Some(format!("the row at offset {offset}"));
                 }
             }
@@ -234,7 +237,7 @@ impl Model {
         for time in (-1..42).step_by(3) {
             for from in [self.start, middle] {
                 let ours = with_records().find(|e| e.timestamp >= time && e.end() > from);
-                let theirs = log.row_at_time(time, from);
+                let theirs = log.entry_at_time(time, from);
                 if ours.map(|e| e.id) != theirs.map(|r| r.id()) {
                     return Some(format!("time {time} from {from}: {theirs:?}, not {ours:?}"));
                 }
@@ -248,7 +251,7 @@ impl Model {
             let inside = with_records().filter(|e| e.end() > from && e.base < limit);
             let newest = inside.clone().map(|e| e.timestamp).max();
             let ours = inside.clone().find(|e| Some(e.timestamp) == newest);
-            let theirs = log.row_max_time(from, limit);
+            let theirs = log.entry_with_max_time(from, limit);
             if ours.map(|e| e.id) != theirs.map(|r| r.id()) {
                 return Some(format!(
                     "newest of {from}..{limit}: {theirs:?}, not {ours:?}"

@@ -24,7 +24,7 @@ pub use table::{BACKUP, SINGLE_COPY, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAM
 
 use super::sections::topics::TopicsConfig;
 use logd_proto::record_batch::{Codec, Compression, RecordRules};
-use logd_storage::retention::Policy;
+use logd_storage::retention::RetentionPolicy;
 use logd_storage::{LogOptions, PAYLOAD_BYTES_MAX};
 use std::collections::BTreeMap;
 use table::TABLE;
@@ -212,12 +212,12 @@ impl TopicConfig {
     }
 
     /// What expires; `None` if nothing does.
-    pub fn retention_policy(&self) -> Option<Policy> {
-        let policy = Policy {
+    pub fn retention_policy(&self) -> Option<RetentionPolicy> {
+        let policy = RetentionPolicy {
             max_bytes: u64::try_from(self.effective.retention_bytes).ok(),
             max_age_ms: (self.effective.retention_ms >= 0).then_some(self.effective.retention_ms),
         };
-        (self.deletes && policy != Policy::default()).then_some(policy)
+        (self.deletes && policy != RetentionPolicy::default()).then_some(policy)
     }
 
     /// The largest batch, as the producer sent it. A topic may allow more than any disk takes in one piece.

@@ -1,7 +1,7 @@
 //! A topic's settings for tiered storage and backup, with Kafka's rules for combining them.
 
 use super::table::{BACKUP, TIERED};
-use logd_storage::retention::Policy;
+use logd_storage::retention::RetentionPolicy;
 
 /// The value of `local.retention.*` that stands for `retention.*`.
 const AS_TOTAL: i64 = -2;
@@ -42,8 +42,8 @@ impl RemotePolicy {
     }
 
     /// When uploaded segments leave the brokers.
-    pub fn local_retention(&self) -> Policy {
-        Policy {
+    pub fn local_retention(&self) -> RetentionPolicy {
+        RetentionPolicy {
             max_bytes: self.bytes.local.map(i64::unsigned_abs),
             max_age_ms: self.ms.local,
         }

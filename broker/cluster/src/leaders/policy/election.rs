@@ -1,7 +1,7 @@
 //! Which replica of a leaderless group campaigns, and when. Pure.
 
 use logd_proto::rpc::peer as rpc;
-use logd_replication::raft::{DiskId, Outlook};
+use logd_replication::raft::{DiskId, ElectionState};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub enum Electorate {
 /// The outcome of one pre-vote for one leaderless replica.
 pub struct PreVoteRound<'a> {
     pub disk: DiskId,
-    pub own: &'a Outlook,
+    pub own: &'a ElectionState,
     pub electorate: Electorate,
     /// The assigned replicas, the preferred leader first.
     pub preference: &'a [DiskId],
@@ -86,7 +86,7 @@ impl PreVoteRound<'_> {
     }
 }
 
-pub fn highest_term(own: &Outlook, responses: &[(DiskId, &rpc::Outlook)]) -> u64 {
+pub fn highest_term(own: &ElectionState, responses: &[(DiskId, &rpc::Outlook)]) -> u64 {
     responses
         .iter()
         .map(|(_, r)| r.term)
@@ -101,7 +101,7 @@ fn grants_pre_vote(response: &rpc::Outlook) -> bool {
 }
 
 /// Whether another election began or ended between two observations of one replica.
-pub fn election_intervened(before: &Outlook, now: &Outlook) -> bool {
+pub fn election_intervened(before: &ElectionState, now: &ElectionState) -> bool {
     now.leads || now.term != before.term || (now.leader.is_some() && now.leader != before.leader)
 }
 
@@ -367,10 +367,10 @@ mod tests {
 
     #[test]
     fn a_pre_vote_is_void_after_another_election() {
-        let at = |term, leader| Outlook {
+        let at = |term, leader| ElectionState {
             term,
             leader,
-            ..Outlook::default()
+            ..ElectionState::default()
         };
         assert!(!election_intervened(&at(3, Some(2)), &at(3, Some(2))));
         assert!(!election_intervened(&at(3, Some(2)), &at(3, None)));
@@ -384,9 +384,9 @@ mod tests {
         third: rpc::Outlook,
         is_stalled: bool,
     ) -> Option<u64> {
-        let own = Outlook {
+        let own = ElectionState {
             votes: matches!(electorate, Electorate::Voters(_)),
-            ..Outlook::default()
+            ..ElectionState::default()
         };
         let round = PreVoteRound {
             disk: 1,

@@ -87,7 +87,10 @@ pub(super) async fn load(
     let admin = viewer.client().admin();
     let (details, offsets, topics) = tokio::join!(
         notices.load("the group's members", Box::pin(admin.describe_group(id))),
-        notices.load("the group's offsets", Box::pin(admin.group_offsets(id))),
+        notices.load(
+            "the group's offsets",
+            Box::pin(admin.list_group_offsets(id))
+        ),
         notices.load("the topics", Box::pin(admin.list_topics())),
     );
     let is_dead = details.as_ref().is_some_and(|group| group.state == "Dead");

@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use logd_client_core::{Operation, ResourceKind, TopicInfo};
-use logd_client_tools::inspect::survey::{self, GroupSurvey};
+use logd_client_tools::inspect::survey::{self, GroupOverview};
 use minijinja::Value;
 use serde::Serialize;
 
@@ -37,7 +37,7 @@ const COLUMNS: &[Column<GroupRow>] = &[
 ];
 
 impl GroupRow {
-    fn new(group: GroupSurvey) -> GroupRow {
+    fn new(group: GroupOverview) -> GroupRow {
         let (offsets, details) = (group.offsets.ok(), group.details.ok());
         GroupRow {
             id: group.listing.id,

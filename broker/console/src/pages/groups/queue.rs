@@ -43,7 +43,10 @@ async fn dead_letter_topic(viewer: &Viewer, notices: &Notices, id: &str) -> Opti
         return None;
     }
     let admin = viewer.client().admin();
-    let settings = notices.load("the group's settings", Box::pin(admin.group_settings(id)));
+    let settings = notices.load(
+        "the group's settings",
+        Box::pin(admin.describe_group_configs(id)),
+    );
     let mut settings = settings.await?.into_iter();
     let topic = settings.find(|setting| setting.name == "errors.deadletterqueue.topic.name")?;
     Some(topic.value.unwrap_or_default())

@@ -11,7 +11,7 @@ use jiff::tz::TimeZone;
 use logd_client_core::error::AdminError;
 use logd_client_core::{CommittedOffset, ErrorCode, OffsetAt, TopicInfo};
 use logd_client_tools::inspect::destination::Destination;
-use logd_client_tools::inspect::reset::{Log, ResetTarget, Row};
+use logd_client_tools::inspect::reset::{OffsetRange, PartitionReset, ResetTarget};
 use logd_client_tools::inspect::{survey, times};
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ use crate::listing::{Column, ListQuery};
 use crate::pages::forms::{FormError, form_page};
 use crate::render::{self, Notices, SOURCE_TIMEOUT, SourceError, values};
 
-const COLUMNS: &[Column<Row>] = &[
+const COLUMNS: &[Column<PartitionReset>] = &[
     ("topic", |row| row.topic.as_str().into()),
     ("skipped", |row| row.skipped.into()),
     ("repeated", |row| row.repeated.into()),
@@ -136,7 +136,7 @@ impl ResetForm {
 }
 
 /// `topic,partition,committed,new` for each partition, separated by spaces. Topic names contain neither separator.
-fn encode_plan(rows: &[Row]) -> String {
+fn encode_plan(rows: &[PartitionReset]) -> String {
     let moves = rows.iter().filter_map(|row| {
         let committed = row.committed_offset.unwrap_or(-1);
         Some(format!(
@@ -176,7 +176,7 @@ async fn plan(
     form: &ResetForm,
     topics: &[TopicInfo],
     committed: &Committed,
-) -> Result<Vec<Row>, FormError> {
+) -> Result<Vec<PartitionReset>, FormError> {
     let (destination, partitions) = (form.destination()?, form.partitions(topics, committed)?);
     let admin = viewer.client().admin();
     let (timed, time) = match destination {
@@ -208,12 +208,12 @@ async fn plan(
     checked.map_err(|why| form.invalid_position(&why))?;
     let rows = partitions.iter().map(|key| {
         let log = starts.get(key).zip(ends.get(key));
-        let log = log.map(|(&start, &end)| Log {
+        let log = log.map(|(&start, &end)| OffsetRange {
             start,
             end: end.max(start),
         });
         let wanted = ResetTarget::new(destination, times.get(key).copied());
-        Row::new(key.clone(), committed.get(key).copied(), log, wanted)
+        PartitionReset::new(key.clone(), committed.get(key).copied(), log, wanted)
     });
     Ok(rows.collect())
 }
@@ -252,7 +252,9 @@ async fn show(viewer: &Viewer, query: &ListQuery, mut failure: Option<FormError>
             Err(error) => failure = failure.or(Some(error)),
         }
     }
-    let sum = |count: fn(&Row) -> Option<i64>| rows.iter().flatten().filter_map(count).sum::<i64>();
+    let sum = |count: fn(&PartitionReset) -> Option<i64>| {
+        rows.iter().flatten().filter_map(count).sum::<i64>()
+    };
     let context = values! {
         id, form, notices, members,
         topics => committed.iter().flatten().map(|(key, _)| &key.0).collect::<BTreeSet<_>>(),
@@ -330,7 +332,7 @@ async fn apply(viewer: &Viewer, id: &str, plan: &str) -> Result<(), FormError> {
     let moves = decode_plan(plan)
         .ok_or_else(|| fail(StatusCode::BAD_REQUEST, "The form has no valid plan."))?;
     let admin = viewer.client().admin();
-    let committed = by_partition(admin.group_offsets(id).await.map_err(explain)?);
+    let committed = by_partition(admin.list_group_offsets(id).await.map_err(explain)?);
     // A partition may be at its new offset because this plan was applied before, in another tab or in part.
     let is_as_planned = |(new, previewed): &(CommittedOffset, i64)| {
         let current = committed.get(&(new.topic.clone(), new.partition));
@@ -341,7 +343,10 @@ async fn apply(viewer: &Viewer, id: &str, plan: &str) -> Result<(), FormError> {
         return Err(fail(StatusCode::CONFLICT, text));
     }
     let offsets: Vec<_> = moves.into_iter().map(|(new, _)| new).collect();
-    admin.set_group_offsets(id, &offsets).await.map_err(explain)
+    admin
+        .alter_group_offsets(id, &offsets)
+        .await
+        .map_err(explain)
 }
 
 #[cfg(test)]
@@ -350,11 +355,12 @@ mod tests {
 
     #[test]
     fn a_plan_returns_as_previewed() {
-        let log = Some(Log { start: 0, end: 9 });
+        let log = Some(OffsetRange { start: 0, end: 9 });
         let rows = [(0, Some(4), log), (1, None, log), (2, Some(4), None)];
-        let rows =
-            rows.map(|(index, at, log)| Row::new(("t".into(), index), at, log, ResetTarget::End));
-        let commits = rows.iter().filter_map(Row::commit);
+        let rows = rows.map(|(index, at, log)| {
+            PartitionReset::new(("t".into(), index), at, log, ResetTarget::End)
+        });
+        let commits = rows.iter().filter_map(PartitionReset::commit);
         assert_eq!(
             decode_plan(&encode_plan(&rows)),
             Some(commits.zip([4, -1]).collect())

@@ -172,7 +172,7 @@ async fn ranges(
 ) -> BTreeMap<i32, Range<i64>> {
     let has_cursor = |index: &i32| selection.cursor.contains_key(index);
     let counted = match selection.from {
-        Some((Destination::By(back), _)) if !logs.keys().all(has_cursor) => {
+        Some((Destination::Shift(back), _)) if !logs.keys().all(has_cursor) => {
             let new = logs.iter().filter(|(index, _)| !has_cursor(index));
             let new = new
                 .map(|(index, log)| (*index, log.offsets.clone()))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use logd_client_core::{Operation, Record, ResourceKind, TopicInfo};
-use logd_client_tools::inspect::partitioners::{self, Finding, Partitioner};
+use logd_client_tools::inspect::partitioners::{self, Partitioner, PartitionerCheck};
 
 use super::scan;
 use crate::Viewer;
@@ -32,17 +32,17 @@ pub(super) async fn check(
     let finding = Box::pin(find(viewer, topic, key, is_tombstone));
     let finding = tokio::time::timeout(CHECK_TIMEOUT, finding).await;
     let (problem, instead) = match finding.ok().flatten() {
-        Some(Finding::Fits) => return Ok(()),
+        Some(PartitionerCheck::Fits) => return Ok(()),
         None => (
             "the topic could not be read to find the key's partition".to_owned(),
             None,
         ),
-        Some(Finding::Differs { instead }) => (
+        Some(PartitionerCheck::Differs { instead }) => (
             "the topic has keys in other partitions than the default partitioner chooses"
                 .to_owned(),
             instead,
         ),
-        Some(Finding::MissesKey {
+        Some(PartitionerCheck::MissesKey {
             partitions,
             instead,
         }) => {
@@ -80,9 +80,9 @@ async fn find(
     topic: &TopicInfo,
     key: &[u8],
     is_tombstone: bool,
-) -> Option<Finding> {
+) -> Option<PartitionerCheck> {
     if !is_tombstone && !may_replace_keys(viewer, topic).await? {
-        return Some(Finding::Fits);
+        return Some(PartitionerCheck::Fits);
     }
     if !may_read(viewer, topic) {
         return None;
@@ -91,7 +91,7 @@ async fn find(
     let read = |key| partitioners::check(&admin, topic, key, CHECK_TIMEOUT);
     match read(Some(key)).await.ok()? {
         // A new key must also go where the topic's other producers will update it.
-        Finding::Fits if !is_tombstone => read(None).await.ok(),
+        PartitionerCheck::Fits if !is_tombstone => read(None).await.ok(),
         finding => Some(finding),
     }
 }

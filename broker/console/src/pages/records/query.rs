@@ -41,7 +41,7 @@ impl Selection {
         let from = given("from").map(|text| {
             let text = format::ungrouped(text.trim());
             match Destination::parse(&text, now) {
-                Ok(Destination::By(1..)) | Err(_) => Err(format!(
+                Ok(Destination::Shift(1..)) | Err(_) => Err(format!(
                     "“{text}” is not a position. Use an offset, -N for N records before the end, or a time such as \
                      -1h, 2026-12-17 10:00 (UTC) or @SECONDS since 1970."
                 )),
@@ -100,10 +100,10 @@ impl Selection {
             .map(|(destination, _)| match *destination {
                 Destination::Start => log.start,
                 Destination::End => log.end,
-                Destination::At(offset) => offset.saturating_add(is_newest_first.into()),
+                Destination::Offset(offset) => offset.saturating_add(is_newest_first.into()),
                 // Older records can follow the first one of that time.
                 Destination::Time(_) if is_newest_first => log.end,
-                Destination::By(_) | Destination::Time(_) => found.unwrap_or(log.end),
+                Destination::Shift(_) | Destination::Time(_) => found.unwrap_or(log.end),
             });
         let position = self.cursor.get(&partition).copied().or(first);
         match position.map(|offset| offset.clamp(log.start, log.end)) {
@@ -142,7 +142,7 @@ impl Selection {
                 Destination::Time(at) if !text.starts_with('-') => {
                     logd_client_tools::inspect::times::utc(*at).unwrap_or_else(|| text.clone())
                 }
-                Destination::At(offset) if self.order == Order::NewestFirst => {
+                Destination::Offset(offset) if self.order == Order::NewestFirst => {
                     offset.saturating_add(1).to_string()
                 }
                 _ => text.clone(),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use logd_client_core::error::AdminError;
 use logd_client_core::{Admin, TopicInfo};
-use logd_client_tools::inspect::records::{Batches, Reader};
+use logd_client_tools::inspect::records::{FetchedBatches, TopicReader};
 use logd_proto::record_batch::Record;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -100,7 +100,7 @@ pub(super) async fn scan<T: Send + 'static>(admin: &Admin, request: Request<'_, 
     };
     let leaders = request.topic.partitions.iter();
     let leaders: BTreeMap<i32, i32> = leaders.filter_map(|p| Some((p.index, p.leader?))).collect();
-    let reader = Reader::new(admin, &request.topic.name, request.committed_only);
+    let reader = TopicReader::new(admin, &request.topic.name, request.committed_only);
     let mut last_leader = None;
     while scan.outcome.records.len() < limit && scan.outcome.stop.is_none() {
         let Some((leader, indexes)) = scan.next_fetch(&leaders, last_leader) else {
@@ -147,7 +147,7 @@ impl<T> Scan<T> {
     fn absorb(
         &mut self,
         indexes: Vec<usize>,
-        fetched: Vec<Result<Batches, AdminError>>,
+        fetched: Vec<Result<FetchedBatches, AdminError>>,
         limit: usize,
     ) {
         let mut has_progressed = false;
@@ -187,7 +187,11 @@ impl<T> Scan<T> {
     }
 
     /// Returns false if the response had nothing for this partition.
-    fn absorb_partition(&mut self, index: usize, batches: Result<Batches, AdminError>) -> bool {
+    fn absorb_partition(
+        &mut self,
+        index: usize,
+        batches: Result<FetchedBatches, AdminError>,
+    ) -> bool {
         let scan = &mut self.partitions[index];
         let (partition, read) = (scan.partition, scan.next_read());
         let batches = match batches {

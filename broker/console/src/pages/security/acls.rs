@@ -234,7 +234,7 @@ async fn submit(viewer: &Viewer, action: Action, form: &AclForm) -> Response {
         check_lockout(viewer, action, &acl)?;
         match action {
             Action::Add => admin.create_acls(&[acl]).await?,
-            Action::Delete if admin.acls().await?.contains(&acl) => {
+            Action::Delete if admin.describe_acls().await?.contains(&acl) => {
                 admin.delete_acls(&[acl]).await?
             }
             Action::Delete => {

@@ -72,10 +72,14 @@ impl UserForm {
         if name.is_empty() {
             return Err(FormError::invalid("name", "Enter the user's name."));
         }
-        let exists = admin.users().await?.iter().any(|user| user.name == name);
+        let exists = admin
+            .list_users()
+            .await?
+            .iter()
+            .any(|user| user.name == name);
         match (action, exists) {
             (Action::Create, false) => admin
-                .set_user(name, self.password()?)
+                .upsert_user(name, self.password()?)
                 .await
                 .map(|()| "user-created"),
             (Action::Create, true) => {
@@ -93,7 +97,7 @@ impl UserForm {
             (Action::Password, true) => {
                 self.confirm()?;
                 admin
-                    .set_user(name, self.password()?)
+                    .upsert_user(name, self.password()?)
                     .await
                     .map(|()| "password-changed")
             }

@@ -191,7 +191,7 @@ pub(super) async fn add_partitions(
         let is_allowed = form.remap_keys || remapping_risk(&viewer, &name).await.is_none();
         // Even without the confirmation, the broker says first whether the topic and the number are valid.
         let admin = viewer.client().admin();
-        let added = admin.add_partitions(&name, total, !is_allowed).await;
+        let added = admin.create_partitions(&name, total, !is_allowed).await;
         added.map_err(|e| FormError::from_broker(e, &[(ErrorCode::InvalidPartitions, "total")]))?;
         let why = "No partitions were added. Confirm below that keys may keep their old values.";
         is_allowed

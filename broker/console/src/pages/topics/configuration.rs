@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Form;
 use axum::extract::Path;
 use axum::response::Response;
-use logd_client_core::{ErrorCode, Operation, SettingSource, TopicSetting};
+use logd_client_core::{ConfigSource, ErrorCode, Operation, TopicConfigEntry};
 use logd_client_tools::display::config_meaning;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ struct ConfigRow {
 }
 
 impl ConfigRow {
-    fn new(viewer: &Viewer, setting: TopicSetting) -> ConfigRow {
+    fn new(viewer: &Viewer, setting: TopicConfigEntry) -> ConfigRow {
         let meaning =
             |value: &Option<String>| config_meaning(&setting.name, value.as_ref()?, format::bytes);
         ConfigRow {
@@ -43,15 +43,15 @@ impl ConfigRow {
             meaning: meaning(&setting.value),
             default_meaning: meaning(&setting.default),
             default_source: match setting.default_source {
-                SettingSource::Node => "broker config",
-                SettingSource::Cluster => "cluster config",
-                SettingSource::Start => "startup configuration",
-                SettingSource::Default => "default",
-                SettingSource::Other(_) => "other",
+                ConfigSource::DynamicBroker => "broker config",
+                ConfigSource::DynamicDefaultBroker => "cluster config",
+                ConfigSource::StaticBroker => "startup configuration",
+                ConfigSource::Default => "default",
+                ConfigSource::Other(_) => "other",
             },
             name: setting.name,
             value: setting.value,
-            is_override: setting.is_own,
+            is_override: setting.is_override,
             default: setting.default,
         }
     }
@@ -101,7 +101,7 @@ pub(super) async fn alter(
             .map_err(|why| FormError::invalid("value", why))?;
         let changes = BTreeMap::from([(form.config.clone(), value)]);
         let admin = viewer.client().admin();
-        let altered = admin.alter_topic_settings(&name, &changes, false).await;
+        let altered = admin.alter_topic_configs(&name, &changes, false).await;
         altered.map_err(|e| FormError::from_broker(e, &[(ErrorCode::InvalidConfig, "value")]))
     };
     match altered.await {
@@ -122,7 +122,7 @@ async fn page(
     }
     let admin = viewer.client().admin();
     let describe = async {
-        match admin.topic_settings(name).await {
+        match admin.describe_topic_configs(name).await {
             Err(error) if is_unknown_topic(&error) => Ok(None),
             described => described.map(Some),
         }

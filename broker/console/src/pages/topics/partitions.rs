@@ -148,7 +148,7 @@ pub(super) async fn show(
             leader: partition.leader,
             epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
             replicas: &partition.replicas,
-            in_sync: &partition.in_sync,
+            in_sync: &partition.isr,
             start,
             end,
             records: start.zip(end).map(|(start, end)| (end - start).max(0)),

@@ -2,8 +2,8 @@
 //!
 //! Each resource is changed completely or not at all, and has a result of its own.
 
-use super::super::{Context, Services, errors, private_topics};
-use super::{BROKER, GROUP, TOPIC, broker_named, guarded};
+use super::super::{RequestContext, Services, errors, private_topics};
+use super::{BROKER, GROUP, TOPIC, acl_resource, parse_broker_id};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::config::group;
 use logd_base::config::live::name_of;
@@ -36,9 +36,9 @@ pub enum AlterConfigsError {
     #[error(transparent)]
     Topic(#[from] AlterTopicError),
     #[error("each resource may be named once in a request")]
-    Twice,
+    DuplicateResource,
     #[error("{0} is named twice; each key may be changed once in a request")]
-    KeyTwice(String),
+    DuplicateKey(String),
     #[error("{0} has no value; delete it for its default")]
     NoValue(String),
     #[error("there is no operation of type {0}")]
@@ -53,11 +53,11 @@ pub enum AlterConfigsError {
     #[error(transparent)]
     Group(#[from] AlterGroupError),
     #[error("{0:?} is not a broker's number; an empty name means all brokers")]
-    NoBroker(String),
+    InvalidBrokerId(String),
     #[error(
         "a topic's name may not be empty; the defaults of all topics are settings of the brokers"
     )]
-    NoTopic,
+    EmptyTopicName,
 }
 
 /// Prefixes of the settings that control access. Anyone who can change them can gain every
@@ -75,34 +75,34 @@ const SUPER_USERS_ONLY: [&str; 9] = [
 ];
 
 /// The key, the operation code and the value of a requested change.
-type Asked = (StrBytes, i8, Option<StrBytes>);
+type RequestedChange = (StrBytes, i8, Option<StrBytes>);
 
 /// The requested changes to one resource.
-struct Wanted {
+struct ResourceChanges {
     kind: i8,
     name: StrBytes,
-    asked: Vec<Asked>,
+    entries: Vec<RequestedChange>,
     /// Keys that the request does not name go back to their defaults.
     replace: bool,
 }
 
-type Outcome = (i8, StrBytes, i16, Option<StrBytes>);
+type ResourceResult = (i8, StrBytes, i16, Option<StrBytes>);
 
 pub async fn incremental(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let change = |c: AlterableConfig| (c.name, c.config_operation, c.value);
-    let wanted = request.resources.into_iter().map(|r| Wanted {
+    let resource = request.resources.into_iter().map(|r| ResourceChanges {
         kind: r.resource_type,
         name: r.resource_name,
-        asked: r.configs.into_iter().map(change).collect(),
+        entries: r.configs.into_iter().map(change).collect(),
         replace: false,
     });
-    let wanted = wanted.collect();
-    let outcomes = alter_all(&services, &context, wanted, request.validate_only).await;
-    let row = |(resource_type, resource_name, error_code, error_message)| {
+    let resource = resource.collect();
+    let outcomes = alter_all(&services, &context, resource, request.validate_only).await;
+    let encode = |(resource_type, resource_name, error_code, error_message)| {
         message!(
             incremental_alter_configs_response::AlterConfigsResourceResponse {
                 error_code,
@@ -113,28 +113,28 @@ pub async fn incremental(
         )
     };
     message!(IncrementalAlterConfigsResponse {
-        responses: outcomes.into_iter().map(row).collect()
+        responses: outcomes.into_iter().map(encode).collect()
     })
 }
 
 pub async fn replace(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let wanted = request.resources.into_iter().map(|r| Wanted {
+    let resource = request.resources.into_iter().map(|r| ResourceChanges {
         kind: r.resource_type,
         name: r.resource_name,
-        asked: r
+        entries: r
             .configs
             .into_iter()
             .map(|c| (c.name, SET, c.value))
             .collect(),
         replace: true,
     });
-    let wanted = wanted.collect();
-    let outcomes = alter_all(&services, &context, wanted, request.validate_only).await;
-    let row = |(resource_type, resource_name, error_code, error_message)| {
+    let resource = resource.collect();
+    let outcomes = alter_all(&services, &context, resource, request.validate_only).await;
+    let encode = |(resource_type, resource_name, error_code, error_message)| {
         message!(alter_configs_response::AlterConfigsResourceResponse {
             error_code,
             error_message,
@@ -143,60 +143,64 @@ pub async fn replace(
         })
     };
     message!(AlterConfigsResponse {
-        responses: outcomes.into_iter().map(row).collect()
+        responses: outcomes.into_iter().map(encode).collect()
     })
 }
 
 async fn alter_all(
     services: &Services,
-    context: &Context,
-    all: Vec<Wanted>,
+    context: &RequestContext,
+    all: Vec<ResourceChanges>,
     validate_only: bool,
-) -> Vec<Outcome> {
-    let twice = twice(&all);
+) -> Vec<ResourceResult> {
+    let duplicates = duplicates(&all);
     let mut outcomes = Vec::with_capacity(all.len());
-    for wanted in all {
-        let done = if twice.contains(&(wanted.kind, wanted.name.clone())) {
-            Err(AlterConfigsError::Twice)
+    for resource in all {
+        let done = if duplicates.contains(&(resource.kind, resource.name.clone())) {
+            Err(AlterConfigsError::DuplicateResource)
         } else {
-            match check_permission(services, context, &wanted).await {
-                Ok(()) => alter(services, &wanted, validate_only).await,
+            match check_permission(services, context, &resource).await {
+                Ok(()) => alter(services, &resource, validate_only).await,
                 Err(error) => Err(error),
             }
         };
         if done.is_ok() && !validate_only {
-            context.audit_change(&told(&wanted));
+            context.audit_change(&describe_for_audit(&resource));
         }
         let (code, why) = match done {
             Ok(()) => (0, None),
             Err(error) => (
-                errors::told(errors::alter_configs(&error)),
+                errors::to_wire(errors::alter_configs(&error)),
                 Some(error.to_string().into()),
             ),
         };
-        outcomes.push((wanted.kind, wanted.name, code, why));
+        outcomes.push((resource.kind, resource.name, code, why));
     }
     outcomes
 }
 
 /// Describes a change for the audit log. Values are omitted because they may contain passwords.
-fn told(wanted: &Wanted) -> String {
-    let whose = match (wanted.kind, wanted.name.as_str()) {
+fn describe_for_audit(resource: &ResourceChanges) -> String {
+    let target = match (resource.kind, resource.name.as_str()) {
         (TOPIC, topic) => format!("topic {topic:?}"),
         (GROUP, group) => format!("group {group:?}"),
         (_, "") => "all brokers".to_owned(),
         (_, broker) => format!("broker {broker}"),
     };
-    let keys: Vec<&str> = wanted.asked.iter().map(|(key, ..)| key.as_str()).collect();
-    let how = if wanted.replace {
+    let keys: Vec<&str> = resource
+        .entries
+        .iter()
+        .map(|(key, ..)| key.as_str())
+        .collect();
+    let how = if resource.replace {
         "replaced"
     } else {
         "changed"
     };
-    format!("{how} settings of {whose}: {}", keys.join(", "))
+    format!("{how} settings of {target}: {}", keys.join(", "))
 }
 
-fn twice(all: &[Wanted]) -> BTreeSet<(i8, StrBytes)> {
+fn duplicates(all: &[ResourceChanges]) -> BTreeSet<(i8, StrBytes)> {
     let mut seen = BTreeSet::new();
     let keys = all.iter().map(|w| (w.kind, w.name.clone()));
     keys.filter(|key| !seen.insert(key.clone())).collect_btree()
@@ -204,32 +208,32 @@ fn twice(all: &[Wanted]) -> BTreeSet<(i8, StrBytes)> {
 
 async fn check_permission(
     services: &Services,
-    context: &Context,
-    wanted: &Wanted,
+    context: &RequestContext,
+    resource: &ResourceChanges,
 ) -> Result<(), AlterConfigsError> {
-    let needed = guarded(wanted.kind, &wanted.name);
+    let needed = acl_resource(resource.kind, &resource.name);
     if !services.may(context, Operation::AlterConfigs, needed)
-        || wanted.kind == TOPIC && !services.may_configure(context, &wanted.name)
+        || resource.kind == TOPIC && !services.may_configure(context, &resource.name)
     {
         return Err(AlterConfigsError::Denied(needed.kind));
     }
-    if wanted.kind == GROUP && !services.is_super_user(context) {
+    if resource.kind == GROUP && !services.is_super_user(context) {
         // The permissions that the change needs depend on the group's current settings.
         let barrier = services.cluster.metadata.read_barrier();
         barrier.await.map_err(AlterGroupError::Unavailable)?;
     }
-    if wanted.kind == GROUP
-        && let Some(topic) = new_dead_letter_target(services, wanted)
+    if resource.kind == GROUP
+        && let Some(topic) = new_dead_letter_target(services, resource)
         && !services.may(context, Operation::Write, Resource::topic(&topic))
     {
         return Err(AlterConfigsError::DeadLetterTopicDenied(topic));
     }
-    if wanted.kind != BROKER || services.is_super_user(context) {
+    if resource.kind != BROKER || services.is_super_user(context) {
         return Ok(());
     }
-    let broker = broker_named(&wanted.name).map_err(AlterConfigsError::NoBroker)?;
+    let broker = parse_broker_id(&resource.name).map_err(AlterConfigsError::InvalidBrokerId)?;
     let set = services.cluster.view().settings.of(broker);
-    match for_super_users(wanted, &set) {
+    match find_super_user_setting(resource, &set) {
         Some(name) => Err(AlterConfigsError::SuperUsersOnly(name)),
         None => Ok(()),
     }
@@ -237,15 +241,15 @@ async fn check_permission(
 
 /// The topic to which a change would begin to send a group's dead letters, or copies of its records. The broker writes them
 /// with its own rights.
-fn new_dead_letter_target(services: &Services, wanted: &Wanted) -> Option<String> {
+fn new_dead_letter_target(services: &Services, resource: &ResourceChanges) -> Option<String> {
     let (view, settings) = (services.cluster.view(), services.settings.snapshot());
     let defaults = settings.config.group_defaults();
-    let stored = view.groups.get(wanted.name.as_str());
+    let stored = view.groups.get(resource.name.as_str());
     let mut altered = stored
-        .filter(|_| !wanted.replace)
+        .filter(|_| !resource.replace)
         .cloned()
         .unwrap_or_default();
-    for (name, operation, value) in &wanted.asked {
+    for (name, operation, value) in &resource.entries {
         match value.as_deref().filter(|_| *operation == SET) {
             Some(value) => {
                 let checked = group::check(name, value, &defaults);
@@ -266,46 +270,52 @@ fn new_dead_letter_target(services: &Services, wanted: &Wanted) -> Option<String
 /// Returns a setting that the request would change and that only super users may change. `set`
 /// holds the current settings. A replacing request resets the keys that it omits, and may repeat
 /// current values.
-fn for_super_users(wanted: &Wanted, set: &BTreeMap<String, String>) -> Option<String> {
+fn find_super_user_setting(
+    resource: &ResourceChanges,
+    set: &BTreeMap<String, String>,
+) -> Option<String> {
     let guarded = |name: &str| SUPER_USERS_ONLY.iter().any(|begin| name.starts_with(begin));
     let repeats = |name: &str, value: Option<&str>| {
-        wanted.replace && value.is_some() && set.get(name).map(String::as_str) == value
+        resource.replace && value.is_some() && set.get(name).map(String::as_str) == value
     };
-    let asked = wanted.asked.iter();
-    let asked = asked.map(|(name, _, value)| (name_of(name), value.as_deref()));
-    let mut changed = asked.clone().filter(|(name, value)| !repeats(name, *value));
+    let entries = resource.entries.iter();
+    let entries = entries.map(|(name, _, value)| (name_of(name), value.as_deref()));
+    let mut changed = entries
+        .clone()
+        .filter(|(name, value)| !repeats(name, *value));
     let changed = changed.find_map(|(name, _)| guarded(name).then(|| name.to_owned()));
-    let is_named = |name: &str| asked.clone().any(|(named, _)| named == name);
-    let mut set = set.keys().filter(|_| wanted.replace);
+    let is_named = |name: &str| entries.clone().any(|(named, _)| named == name);
+    let mut set = set.keys().filter(|_| resource.replace);
     changed.or_else(|| set.find(|name| guarded(name) && !is_named(name)).cloned())
 }
 
 async fn alter(
     services: &Services,
-    wanted: &Wanted,
+    resource: &ResourceChanges,
     validate_only: bool,
 ) -> Result<(), AlterConfigsError> {
-    let changes = changes(&wanted.asked)?;
+    let changes = changes(&resource.entries)?;
     let alteration = Alteration {
-        replace: wanted.replace,
+        replace: resource.replace,
         changes,
     };
     let cluster = &services.cluster;
-    match wanted.kind {
-        TOPIC if wanted.name.is_empty() => Err(AlterConfigsError::NoTopic),
+    match resource.kind {
+        TOPIC if resource.name.is_empty() => Err(AlterConfigsError::EmptyTopicName),
         TOPIC => {
-            if services.names_private_topic(&wanted.name) {
+            if services.names_private_topic(&resource.name) {
                 let keys = alteration.changes.keys().map(String::as_str);
-                private_topics::check_settings(&wanted.name, keys, wanted.replace)
+                private_topics::check_settings(&resource.name, keys, resource.replace)
                     .map_err(AlterTopicError::InvalidConfig)?;
             }
             let done = cluster
                 .configs
-                .alter_topic(&wanted.name, alteration, validate_only);
+                .alter_topic(&resource.name, alteration, validate_only);
             Ok(done.await?)
         }
         BROKER => {
-            let broker = broker_named(&wanted.name).map_err(AlterConfigsError::NoBroker)?;
+            let broker =
+                parse_broker_id(&resource.name).map_err(AlterConfigsError::InvalidBrokerId)?;
             let done = cluster
                 .configs
                 .alter_brokers(broker, alteration, validate_only);
@@ -314,16 +324,18 @@ async fn alter(
         GROUP => {
             let done = cluster
                 .configs
-                .alter_group(&wanted.name, alteration, validate_only);
+                .alter_group(&resource.name, alteration, validate_only);
             Ok(done.await?)
         }
         other => Err(AlterConfigsError::UnknownType(other)),
     }
 }
 
-fn changes(asked: &[Asked]) -> Result<BTreeMap<String, ConfigChange>, AlterConfigsError> {
+fn changes(
+    entries: &[RequestedChange],
+) -> Result<BTreeMap<String, ConfigChange>, AlterConfigsError> {
     let mut changes = BTreeMap::new();
-    for (key, operation, value) in asked {
+    for (key, operation, value) in entries {
         let key = key.to_string();
         let value = match value {
             Some(value) => Ok(value.to_string()),
@@ -337,7 +349,7 @@ fn changes(asked: &[Asked]) -> Result<BTreeMap<String, ConfigChange>, AlterConfi
             other => return Err(AlterConfigsError::UnknownOperation(other)),
         };
         if changes.insert(key.clone(), change).is_some() {
-            return Err(AlterConfigsError::KeyTwice(key));
+            return Err(AlterConfigsError::DuplicateKey(key));
         }
     }
     Ok(changes)
@@ -348,19 +360,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_decides_who_may_do_what_is_changed_by_super_users_only() {
+    fn only_super_users_change_access_settings() {
         let set = BTreeMap::from([("logd.auth.acls".to_owned(), "on".to_owned())]);
-        let found = |replace, asked: &[(&str, &str)]| {
-            let asked = asked
+        let found = |replace, entries: &[(&str, &str)]| {
+            let entries = entries
                 .iter()
                 .map(|(k, v)| ((*k).into(), SET, Some((*v).into())));
-            let wanted = Wanted {
+            let resource = ResourceChanges {
                 kind: BROKER,
                 name: StrBytes::default(),
-                asked: asked.collect(),
+                entries: entries.collect(),
                 replace,
             };
-            for_super_users(&wanted, &set)
+            find_super_user_setting(&resource, &set)
         };
         let acls = Some("logd.auth.acls".to_owned());
         assert_eq!(found(false, &[("num.partitions", "1")]), None);
@@ -380,27 +392,30 @@ mod tests {
         assert_eq!(found(false, &[("auth.mechanisms", "")]), mechanisms);
     }
 
-    fn asked(key: &str, operation: i8, value: Option<&str>) -> Asked {
+    fn requested_change(key: &str, operation: i8, value: Option<&str>) -> RequestedChange {
         (key.into(), operation, value.map(StrBytes::from))
     }
 
     #[test]
     fn only_a_deletion_needs_no_value() {
-        assert!(changes(&[asked("a", DELETE, None)]).is_ok());
+        assert!(changes(&[requested_change("a", DELETE, None)]).is_ok());
         for operation in [SET, APPEND, SUBTRACT] {
-            let refused = changes(&[asked("a", operation, None)]);
+            let refused = changes(&[requested_change("a", operation, None)]);
             assert_eq!(refused, Err(AlterConfigsError::NoValue("a".into())));
         }
     }
 
     #[test]
-    fn a_key_is_changed_once_and_in_a_way_there_is() {
-        let twice = [asked("a", SET, Some("1")), asked("a", DELETE, None)];
+    fn duplicate_keys_and_unknown_operations_are_rejected() {
+        let twice = [
+            requested_change("a", SET, Some("1")),
+            requested_change("a", DELETE, None),
+        ];
         assert_eq!(
             changes(&twice),
-            Err(AlterConfigsError::KeyTwice("a".into()))
+            Err(AlterConfigsError::DuplicateKey("a".into()))
         );
-        let unknown = changes(&[asked("a", 4, Some("1"))]);
+        let unknown = changes(&[requested_change("a", 4, Some("1"))]);
         assert_eq!(unknown, Err(AlterConfigsError::UnknownOperation(4)));
     }
 }

@@ -1,9 +1,9 @@
 //! DescribeConfigs: every configuration of a topic, of this broker or of a group, with the values
 //! that would apply without it.
 
-use super::super::metadata::is_legal;
-use super::super::{Context, Services, errors};
-use super::{BROKER, GROUP, TOPIC, broker_named, guarded, kind_code, source_code};
+use super::super::metadata::is_legal_topic_name;
+use super::super::{RequestContext, Services, errors};
+use super::{BROKER, GROUP, TOPIC, acl_resource, kind_code, parse_broker_id, source_code};
 use logd_base::access::{Kind, Operation};
 use logd_base::config::group as group_config;
 use logd_base::config::start::{Config, TlsMode};
@@ -17,7 +17,7 @@ use logd_proto::{StrBytes, message};
 use std::collections::BTreeMap;
 
 /// From this version on, responses include each config's type and documentation.
-const SAYS_KIND: i16 = 3;
+const CONFIG_TYPE_SINCE: i16 = 3;
 
 /// The config from which logctl discovers the admin API.
 const ADMIN_ADDRESS: &str = "logd.operators.address";
@@ -39,14 +39,14 @@ pub enum DescribeConfigsError {
     UnknownTopic,
     #[error("a topic cannot have this name")]
     InvalidTopic,
-    #[error("this is broker {me}, which shows its own settings only, not those of {asked:?}")]
-    OtherBroker { asked: String, me: i32 },
+    #[error("this is broker {me}, which shows its own settings only, not those of {requested:?}")]
+    OtherBroker { requested: String, me: i32 },
     #[error(
         "topics (2), brokers (4) and groups (32) have configurations, resources of type {0} do not"
     )]
     UnknownType(i8),
     #[error("the group has no name")]
-    NoGroup,
+    EmptyGroupName,
 }
 
 /// The optional parts of each config entry that the request asks for.
@@ -58,16 +58,16 @@ struct Detail {
 
 pub fn describe(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let detail = Detail {
         synonyms: request.include_synonyms,
-        documentation: request.include_documentation && context.version >= SAYS_KIND,
+        documentation: request.include_documentation && context.version >= CONFIG_TYPE_SINCE,
     };
     let results = request.resources.iter().map(|resource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
-        let needed = guarded(kind, name);
+        let needed = acl_resource(kind, name);
         // Describe on the cluster authorizes the admin API, which lists this address for every broker.
         let allowed = match only_broker_key(resource) {
             Some(ZOOKEEPER_ADDRESS | S3_ENDPOINT | SCHEMA_REGISTRY_URL) => true,
@@ -111,7 +111,7 @@ fn identity(services: &Services, config: &Config) -> Vec<ConfigEntry> {
         Some(TlsMode::Optional | TlsMode::On) => "https",
         Some(TlsMode::Off) | None => "http",
     };
-    let mut entries = services.identity.described.to_vec();
+    let mut entries = services.identity.config_entries.to_vec();
     let endpoint = entries
         .iter_mut()
         .filter(|entry| entry.name == S3_ENDPOINT || entry.name == SCHEMA_REGISTRY_URL);
@@ -130,15 +130,15 @@ fn find(
 ) -> Result<Vec<ConfigEntry>, DescribeConfigsError> {
     let me = services.cluster.node_id();
     match kind {
-        TOPIC if !is_legal(name) => Err(DescribeConfigsError::InvalidTopic),
+        TOPIC if !is_legal_topic_name(name) => Err(DescribeConfigsError::InvalidTopic),
         TOPIC => {
             let view = services.cluster.view();
             let topic = view.topic(name);
             let topic = topic.ok_or(DescribeConfigsError::UnknownTopic)?;
-            let here = topic.config.over(&services.settings.snapshot().topics);
-            Ok(here.described())
+            let effective = topic.config.over(&services.settings.snapshot().topics);
+            Ok(effective.described())
         }
-        BROKER => match broker_named(name) {
+        BROKER => match parse_broker_id(name) {
             Ok(None) => Ok(services
                 .settings
                 .snapshot()
@@ -151,11 +151,11 @@ fn find(
                 ))
             }
             Ok(Some(_)) | Err(_) => Err(DescribeConfigsError::OtherBroker {
-                asked: name.to_owned(),
+                requested: name.to_owned(),
                 me,
             }),
         },
-        GROUP if name.is_empty() => Err(DescribeConfigsError::NoGroup),
+        GROUP if name.is_empty() => Err(DescribeConfigsError::EmptyGroupName),
         // Groups that do not exist are described too: a group can have settings before it has
         // members.
         GROUP => {
@@ -178,12 +178,12 @@ fn result(
 ) -> DescribeConfigsResult {
     let (code, why, configs) = match found {
         Ok(all) => {
-            let wanted = all.iter().filter(|d| is_wanted(resource, &d.name));
-            let shown = wanted.map(|d| shown(d, detail)).collect();
+            let requested = all.iter().filter(|d| is_requested(resource, &d.name));
+            let shown = requested.map(|d| encode_entry(d, detail)).collect();
             (0, None, shown)
         }
         Err(error) => {
-            let code = errors::told(errors::describe_configs(&error));
+            let code = errors::to_wire(errors::describe_configs(&error));
             (code, Some(error.to_string().into()), Vec::new())
         }
     };
@@ -197,14 +197,14 @@ fn result(
 }
 
 /// A request that names no keys asks for all.
-fn is_wanted(resource: &DescribeConfigsResource, name: &str) -> bool {
+fn is_requested(resource: &DescribeConfigsResource, name: &str) -> bool {
     match &resource.configuration_keys {
         None => true,
         Some(keys) => keys.is_empty() || keys.iter().any(|key| key.as_str() == name),
     }
 }
 
-fn shown(described: &ConfigEntry, detail: Detail) -> DescribeConfigsResourceResult {
+fn encode_entry(described: &ConfigEntry, detail: Detail) -> DescribeConfigsResourceResult {
     let layers = described.layers.iter().filter(|_| detail.synonyms);
     message!(DescribeConfigsResourceResult {
         name: described.name.as_str().into(),

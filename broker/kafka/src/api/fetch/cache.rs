@@ -38,28 +38,28 @@ struct Slot<S> {
 
 /// Sessions by ID.
 #[derive(Debug)]
-pub struct Cache<S> {
+pub struct SessionCache<S> {
     limits: CacheLimits,
     slots: HashMap<i32, Slot<S>>,
     partitions: usize,
     evictions: u64,
-    by_use: BTreeSet<(Instant, i32)>,
+    by_last_use: BTreeSet<(Instant, i32)>,
     /// Sessions that any larger session may evict.
-    open_to_all: BTreeSet<Rank>,
+    evictable_by_all: BTreeSet<Rank>,
     /// Sessions that a replica's session may evict, if it ranks higher.
-    open_to_replicas: BTreeSet<Rank>,
+    evictable_by_replicas: BTreeSet<Rank>,
 }
 
-impl<S> Cache<S> {
+impl<S> SessionCache<S> {
     pub fn new(limits: CacheLimits) -> Self {
         Self {
             limits,
             slots: HashMap::new(),
             partitions: 0,
             evictions: 0,
-            by_use: BTreeSet::new(),
-            open_to_all: BTreeSet::new(),
-            open_to_replicas: BTreeSet::new(),
+            by_last_use: BTreeSet::new(),
+            evictable_by_all: BTreeSet::new(),
+            evictable_by_replicas: BTreeSet::new(),
         }
     }
 
@@ -94,9 +94,9 @@ impl<S> Cache<S> {
         privilege: Privilege,
         partitions: usize,
         session: S,
-        mut dice: impl FnMut() -> i32,
+        mut random_id: impl FnMut() -> i32,
     ) -> Option<i32> {
-        if !self.make_room_for_partitions(now, partitions) {
+        if !self.evict_for_partitions(now, partitions) {
             return None;
         }
         // More than one session is evicted if the limit was lowered.
@@ -106,7 +106,7 @@ impl<S> Cache<S> {
             }
         }
         let id = loop {
-            let id = dice();
+            let id = random_id();
             if id > 0 && !self.slots.contains_key(&id) {
                 break id;
             }
@@ -118,7 +118,7 @@ impl<S> Cache<S> {
             opened: now,
             used: now,
         };
-        self.enlist(id, &slot, now);
+        self.add_to_indexes(id, &slot, now);
         self.slots.insert(id, slot);
         Some(id)
     }
@@ -129,12 +129,12 @@ impl<S> Cache<S> {
         let Some(mut slot) = self.take(id) else {
             return false;
         };
-        if !self.make_room_for_partitions(now, partitions) {
+        if !self.evict_for_partitions(now, partitions) {
             self.evictions += 1;
             return false;
         }
         (slot.used, slot.partitions) = (now, partitions);
-        self.enlist(id, &slot, now);
+        self.add_to_indexes(id, &slot, now);
         self.slots.insert(id, slot);
         true
     }
@@ -146,40 +146,40 @@ impl<S> Cache<S> {
     fn take(&mut self, id: i32) -> Option<Slot<S>> {
         let slot = self.slots.remove(&id)?;
         let rank = (slot.privilege, slot.partitions, id);
-        self.by_use.remove(&(slot.used, id));
-        self.open_to_all.remove(&rank);
-        self.open_to_replicas.remove(&rank);
+        self.by_last_use.remove(&(slot.used, id));
+        self.evictable_by_all.remove(&rank);
+        self.evictable_by_replicas.remove(&rank);
         self.partitions -= slot.partitions;
         Some(slot)
     }
 
-    fn enlist(&mut self, id: i32, slot: &Slot<S>, now: Instant) {
+    fn add_to_indexes(&mut self, id: i32, slot: &Slot<S>, now: Instant) {
         let rank = (slot.privilege, slot.partitions, id);
-        let of_age = now.duration_since(slot.opened) > self.limits.eviction_age;
-        if of_age {
-            self.open_to_all.insert(rank);
+        let is_old = now.duration_since(slot.opened) > self.limits.eviction_age;
+        if is_old {
+            self.evictable_by_all.insert(rank);
         }
-        if of_age || slot.privilege == Privilege::Consumer {
-            self.open_to_replicas.insert(rank);
+        if is_old || slot.privilege == Privilege::Consumer {
+            self.evictable_by_replicas.insert(rank);
         }
-        self.by_use.insert((slot.used, id));
+        self.by_last_use.insert((slot.used, id));
         self.partitions += slot.partitions;
     }
 
     /// Evicts only idle sessions, because a large session is worth no more than the many small ones
     /// that it would replace.
-    fn make_room_for_partitions(&mut self, now: Instant, wanted: usize) -> bool {
-        let fits = |cache: &Self| cache.partitions + wanted <= cache.limits.partitions;
+    fn evict_for_partitions(&mut self, now: Instant, needed: usize) -> bool {
+        let fits = |cache: &Self| cache.partitions + needed <= cache.limits.partitions;
         while !fits(self) && self.evict_unused(now) {}
         fits(self)
     }
 
     fn evict_for(&mut self, now: Instant, privilege: Privilege, partitions: usize) -> bool {
-        self.evict_unused(now) || self.evict_lesser(privilege, partitions)
+        self.evict_unused(now) || self.evict_lower_ranked(privilege, partitions)
     }
 
     fn evict_unused(&mut self, now: Instant) -> bool {
-        let oldest = self.by_use.first().copied();
+        let oldest = self.by_last_use.first().copied();
         let unused = |used: Instant| now.duration_since(used) > self.limits.eviction_age;
         match oldest.filter(|(used, _)| unused(*used)) {
             Some((_, id)) => self.evict(id),
@@ -187,12 +187,12 @@ impl<S> Cache<S> {
         }
     }
 
-    fn evict_lesser(&mut self, privilege: Privilege, partitions: usize) -> bool {
-        let open = match privilege {
-            Privilege::Consumer => &self.open_to_all,
-            Privilege::Replica => &self.open_to_replicas,
+    fn evict_lower_ranked(&mut self, privilege: Privilege, partitions: usize) -> bool {
+        let evictable = match privilege {
+            Privilege::Consumer => &self.evictable_by_all,
+            Privilege::Replica => &self.evictable_by_replicas,
         };
-        match open.first().copied() {
+        match evictable.first().copied() {
             Some(least) if least < (privilege, partitions, 0) => self.evict(least.2),
             _ => false,
         }

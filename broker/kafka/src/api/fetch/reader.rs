@@ -1,7 +1,7 @@
 //! Reads each partition of a Fetch once, without waiting for records.
 
 use super::super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
-use super::super::{Context, Services, TopicPartitions, errors};
+use super::super::{RequestContext, Services, TopicPartitions, errors};
 use super::budget::{ReadLimit, ResponseBudget};
 use super::empty_batches;
 use super::session::{PartitionResult, Topic};
@@ -33,12 +33,12 @@ pub fn downloads_max(cache_bytes: usize) -> usize {
 }
 
 /// The conditions that do not come from the request.
-pub fn read_conditions(services: &Services, context: &Context) -> ReadConditions {
+pub fn read_conditions(services: &Services, context: &RequestContext) -> ReadConditions {
     let view = services.cluster.view();
     ReadConditions {
         metadata: (view.generation, view.applied),
         leases: services.cluster.peers.detector().lease_state(),
-        enforces_acls: !services.are_open(),
+        enforces_acls: !services.allows_everything(),
         connection: context.connection,
         ..ReadConditions::default()
     }
@@ -74,7 +74,7 @@ pub struct ServedBytes {
 /// A request's options, combined with the broker's settings.
 pub struct FetchReader<'a> {
     services: &'a Services,
-    context: &'a Context,
+    context: &'a RequestContext,
     /// The client says that it is a broker. logd's brokers replicate over gRPC.
     is_follower: bool,
     /// The consumer's rack, if other replicas than the leader may serve it.
@@ -88,7 +88,11 @@ pub struct FetchReader<'a> {
 }
 
 impl<'a> FetchReader<'a> {
-    pub fn new(services: &'a Services, context: &'a Context, request: &'a FetchRequest) -> Self {
+    pub fn new(
+        services: &'a Services,
+        context: &'a RequestContext,
+        request: &'a FetchRequest,
+    ) -> Self {
         let settings = services.settings.snapshot();
         let kafka = &settings.config.kafka;
         let reads_followers = context.version >= RACK_SINCE && request.replica_id < 0;
@@ -197,7 +201,7 @@ impl<'a> FetchReader<'a> {
                 Err(code) => FetchPartitionResponse::failed(index, code),
             };
             response.error =
-                errors::understood(self.context.api, self.context.version, response.error);
+                errors::for_version(self.context.api, self.context.version, response.error);
             if !response.error.is_none() {
                 metrics::error_answered(response.error);
             }
@@ -233,7 +237,7 @@ impl<'a> FetchReader<'a> {
         resolver: &mut TopicResolver<'_>,
         topic: &Topic,
     ) -> Result<TopicPartitions<'a>, ErrorCode> {
-        if self.is_follower && !self.services.are_open() {
+        if self.is_follower && !self.services.allows_everything() {
             return Err(ErrorCode::TopicAuthorizationFailed);
         }
         let reference = match topic {

@@ -19,7 +19,7 @@ use std::time::Instant;
 
 /// How a client names topics. A session keeps to one way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Naming {
+pub enum TopicNaming {
     Names,
     Ids,
 }
@@ -31,16 +31,16 @@ pub enum Topic {
 }
 
 impl Topic {
-    fn of(naming: Naming, name: &StrBytes, id: Uuid) -> Self {
+    fn of(naming: TopicNaming, name: &StrBytes, id: Uuid) -> Self {
         match naming {
-            Naming::Names => Topic::Name(name.clone()),
-            Naming::Ids => Topic::Id(id),
+            TopicNaming::Names => Topic::Name(name.clone()),
+            TopicNaming::Ids => Topic::Id(id),
         }
     }
 
     /// Copies the name, because a name in a request is a slice that keeps the whole frame in
     /// memory.
-    fn kept(&self) -> Self {
+    fn detached(&self) -> Self {
         match self {
             Topic::Name(name) => Topic::Name(StrBytes::from(&**name)),
             Topic::Id(id) => Topic::Id(*id),
@@ -67,7 +67,10 @@ pub struct PartitionResult {
 }
 
 /// The request's partitions, one by one.
-pub fn requested_partitions(request: &FetchRequest, naming: Naming) -> Vec<RequestedPartition> {
+pub fn requested_partitions(
+    request: &FetchRequest,
+    naming: TopicNaming,
+) -> Vec<RequestedPartition> {
     let count = request.topics.iter().map(|t| t.partitions.len()).sum();
     let mut all = Vec::with_capacity(count);
     for topic in &request.topics {
@@ -112,59 +115,59 @@ pub fn by_topic(found: Vec<PartitionResult>) -> Vec<FetchTopicResponse> {
 
 /// The offsets of a partition that were last sent to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Told {
+struct ReportedOffsets {
     high_watermark: i64,
     log_start: i64,
 }
 
-impl Told {
+impl ReportedOffsets {
     /// No partition has these offsets, so the next response includes the partition.
-    const NOTHING: Told = Told {
+    const NONE: ReportedOffsets = ReportedOffsets {
         high_watermark: -1,
         log_start: -1,
     };
 
     /// What the client knows after this response.
-    fn by(answer: &FetchPartitionResponse) -> Self {
-        if answer.error.is_none() && answer.diverging_epoch.is_none() {
-            Told {
-                high_watermark: answer.high_watermark,
-                log_start: answer.log_start_offset,
+    fn from_response(response: &FetchPartitionResponse) -> Self {
+        if response.error.is_none() && response.diverging_epoch.is_none() {
+            ReportedOffsets {
+                high_watermark: response.high_watermark,
+                log_start: response.log_start_offset,
             }
         } else {
             // The client assumes that an omitted partition has no error, so the end of this error
             // must be reported.
-            Told::NOTHING
+            ReportedOffsets::NONE
         }
     }
 
     /// Whether the response has anything that the client does not know.
-    fn lacks(self, answer: &FetchPartitionResponse) -> bool {
-        answer.record_bytes() > 0
-            || !answer.error.is_none()
-            || answer.diverging_epoch.is_some()
-            || answer.preferred_read_replica >= 0
-            || answer.high_watermark != self.high_watermark
-            || answer.log_start_offset != self.log_start
+    fn is_outdated_by(self, response: &FetchPartitionResponse) -> bool {
+        response.record_bytes() > 0
+            || !response.error.is_none()
+            || response.diverging_epoch.is_some()
+            || response.preferred_read_replica >= 0
+            || response.high_watermark != self.high_watermark
+            || response.log_start_offset != self.log_start
     }
 }
 
 #[derive(Debug)]
-struct Member {
-    wanted: RequestedPartition,
-    told: Told,
+struct SessionPartition {
+    requested: RequestedPartition,
+    reported: ReportedOffsets,
     /// Members are read in this order.
     position: u64,
 }
 
 /// The session as the broker keeps it.
 #[derive(Debug)]
-pub struct Session {
-    naming: Naming,
+pub struct FetchSession {
+    naming: TopicNaming,
     /// The epoch that the next request must have.
     epoch: i32,
     /// By token.
-    members: HashMap<u64, Member>,
+    members: HashMap<u64, SessionPartition>,
     tokens: HashMap<(Topic, i32), u64>,
     /// The tokens of the members that the next request reads, by position.
     due: BTreeMap<u64, u64>,
@@ -175,20 +178,20 @@ pub struct Session {
 }
 
 /// Epochs wrap around to 1, because 0 opens a session.
-fn after(epoch: i32) -> i32 {
+fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-impl Session {
+impl FetchSession {
     /// Opens a session from a full request and its results. All its partitions are due.
     pub fn open(
-        naming: Naming,
-        wanted: &[RequestedPartition],
-        answers: &[PartitionResult],
+        naming: TopicNaming,
+        requested: &[RequestedPartition],
+        results: &[PartitionResult],
     ) -> Self {
         let mut session = Self {
             naming,
-            epoch: after(0),
+            epoch: next_epoch(0),
             members: HashMap::new(),
             tokens: HashMap::new(),
             due: BTreeMap::new(),
@@ -196,11 +199,11 @@ impl Session {
             scans: ScanSchedule::default(),
             last_position: 0,
         };
-        session.want(wanted);
-        for found in answers {
+        session.add_partitions(requested);
+        for found in results {
             let token = session.token_of(found);
             if let Some(member) = token.and_then(|token| session.members.get_mut(&token)) {
-                member.told = Told::by(&found.partition);
+                member.reported = ReportedOffsets::from_response(&found.partition);
             }
         }
         session
@@ -222,14 +225,14 @@ impl Session {
     }
 
     /// Applies the session's next request and returns the partitions to read, in order. Pass the
-    /// results to [`Session::filter_results`] with the same epoch.
+    /// results to [`FetchSession::filter_results`] with the same epoch.
     ///
     /// # Errors
     /// If the request has the wrong epoch, or switches between topic names and IDs.
     pub fn advance(
         &mut self,
         epoch: i32,
-        naming: Naming,
+        naming: TopicNaming,
         request: &FetchRequest,
         (conditions, now): (ReadConditions, Instant),
     ) -> Result<Vec<RequestedPartition>, ErrorCode> {
@@ -239,15 +242,15 @@ impl Session {
         if naming != self.naming {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        self.want(&requested_partitions(request, naming));
+        self.add_partitions(&requested_partitions(request, naming));
         self.forget(&request.forgotten_topics);
-        self.epoch = after(epoch);
+        self.epoch = next_epoch(epoch);
         if self.scans.begin_if_due(conditions, self.members.len(), now) {
             let all = self.members.iter();
             self.due
                 .extend(all.map(|(token, member)| (member.position, *token)));
         }
-        self.collect_ready(epoch).map(|(wanted, _)| wanted)
+        self.collect_ready(epoch).map(|(requested, _)| requested)
     }
 
     /// Makes the partitions that have changed due. Returns all that are due, in order, and the tokens of the changed ones.
@@ -270,42 +273,48 @@ impl Session {
             .due
             .values()
             .filter_map(|token| self.members.get(token));
-        Ok((due.map(|member| member.wanted.clone()).collect(), changed))
+        Ok((
+            due.map(|member| member.requested.clone()).collect(),
+            changed,
+        ))
     }
 
     fn check_current(&self, epoch: i32) -> Result<(), ErrorCode> {
-        match after(epoch) == self.epoch {
+        match next_epoch(epoch) == self.epoch {
             true => Ok(()),
             false => Err(ErrorCode::InvalidFetchSessionEpoch),
         }
     }
 
-    fn want(&mut self, wanted: &[RequestedPartition]) {
+    fn add_partitions(&mut self, requested: &[RequestedPartition]) {
         // The partitions of a topic are adjacent, and share one copy of its name.
         let mut name: Option<(&Topic, Topic)> = None;
         for RequestedPartition {
             topic, partition, ..
-        } in wanted
+        } in requested
         {
             let kept = match &name {
                 Some((of, kept)) if *of == topic => kept.clone(),
-                _ => name.insert((topic, topic.kept())).1.clone(),
+                _ => name.insert((topic, topic.detached())).1.clone(),
             };
             let key = (kept.clone(), partition.partition);
             let token = *self.tokens.entry(key).or_insert_with(|| {
                 self.last_position += 1;
                 self.last_position
             });
-            let member = self.members.entry(token).or_insert_with(|| Member {
-                wanted: RequestedPartition {
-                    token,
-                    topic: kept,
-                    partition: partition.clone(),
-                },
-                told: Told::NOTHING,
-                position: token,
-            });
-            member.wanted.partition = partition.clone();
+            let member = self
+                .members
+                .entry(token)
+                .or_insert_with(|| SessionPartition {
+                    requested: RequestedPartition {
+                        token,
+                        topic: kept,
+                        partition: partition.clone(),
+                    },
+                    reported: ReportedOffsets::NONE,
+                    position: token,
+                });
+            member.requested.partition = partition.clone();
             self.due.insert(member.position, token);
         }
     }
@@ -332,13 +341,13 @@ impl Session {
     ///
     /// # Errors
     /// If another request of the session has come meanwhile.
-    pub fn answer(
+    pub fn filter_results(
         &mut self,
         epoch: i32,
         found: Vec<PartitionResult>,
     ) -> Result<Vec<PartitionResult>, ErrorCode> {
         self.check_current(epoch)?;
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         for found in found {
             let token = self.token_of(&found);
             let Some(member) = token.and_then(|token| self.members.get_mut(&token)) else {
@@ -350,13 +359,13 @@ impl Session {
                 self.due.remove(&member.position);
                 self.last_position += 1;
                 member.position = self.last_position;
-                self.due.insert(member.position, member.wanted.token);
+                self.due.insert(member.position, member.requested.token);
             }
-            if member.told.lacks(&found.partition) {
-                member.told = Told::by(&found.partition);
-                news.push(found);
+            if member.reported.is_outdated_by(&found.partition) {
+                member.reported = ReportedOffsets::from_response(&found.partition);
+                updates.push(found);
             }
         }
-        Ok(news)
+        Ok(updates)
     }
 }

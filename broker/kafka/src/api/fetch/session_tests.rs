@@ -1,7 +1,9 @@
 //! Tests of what clients learn from fetch sessions, and of which sessions are evicted.
 
-use super::cache::{Cache, CacheLimits, Privilege};
-use super::session::{Naming, PartitionResult, RequestedPartition, Session, Topic, by_topic};
+use super::cache::{CacheLimits, Privilege, SessionCache};
+use super::session::{
+    FetchSession, PartitionResult, RequestedPartition, Topic, TopicNaming, by_topic,
+};
 use super::sessions::{FetchContext, NO_SESSION, Sessions};
 use bytes::Bytes;
 use logd_proto::fetch::{
@@ -56,7 +58,7 @@ fn request(id: i32, epoch: i32, wants: Vec<FetchPartition>, forgets: Vec<i32>) -
     }
 }
 
-fn found(index: i32, high_watermark: i64, bytes: usize) -> PartitionResult {
+fn read_result(index: i32, high_watermark: i64, bytes: usize) -> PartitionResult {
     PartitionResult {
         is_idle: false,
         topic: topic(),
@@ -70,16 +72,16 @@ fn found(index: i32, high_watermark: i64, bytes: usize) -> PartitionResult {
     }
 }
 
-fn opened(count: i32) -> Session {
-    let wanted: Vec<_> = (0..count)
+fn opened(count: i32) -> FetchSession {
+    let requested: Vec<_> = (0..count)
         .map(|index| RequestedPartition {
             token: 0,
             topic: topic(),
             partition: partition(index, 0),
         })
         .collect();
-    let answers: Vec<_> = (0..count).map(|index| found(index, 0, 0)).collect();
-    Session::open(Naming::Names, &wanted, &answers)
+    let results: Vec<_> = (0..count).map(|index| read_result(index, 0, 0)).collect();
+    FetchSession::open(TopicNaming::Names, &requested, &results)
 }
 
 fn unchanged() -> ReadConditions {
@@ -90,12 +92,12 @@ fn indexes(found: &[PartitionResult]) -> Vec<i32> {
     found.iter().map(|f| f.partition.partition).collect()
 }
 
-fn go_on(session: &mut Session, epoch: i32) -> Vec<RequestedPartition> {
+fn next_request(session: &mut FetchSession, epoch: i32) -> Vec<RequestedPartition> {
     let request = request(1, epoch, vec![], vec![]);
     session
         .advance(
             epoch,
-            Naming::Names,
+            TopicNaming::Names,
             &request,
             (unchanged(), Instant::now()),
         )
@@ -103,30 +105,30 @@ fn go_on(session: &mut Session, epoch: i32) -> Vec<RequestedPartition> {
 }
 
 #[test]
-fn trap_11_an_answer_holds_only_partitions_with_records_or_news() {
+fn a_response_has_only_partitions_with_records_or_changes() {
     let mut session = opened(6);
-    go_on(&mut session, 1);
-    let mut answers: Vec<_> = (0..6).map(|index| found(index, 0, 0)).collect();
-    answers[1].partition.high_watermark = 5;
-    answers[2].partition.log_start_offset = 3;
-    answers[3].partition.preferred_read_replica = 2;
-    answers[4].partition.diverging_epoch = Some(EpochEnd {
+    next_request(&mut session, 1);
+    let mut results: Vec<_> = (0..6).map(|index| read_result(index, 0, 0)).collect();
+    results[1].partition.high_watermark = 5;
+    results[2].partition.log_start_offset = 3;
+    results[3].partition.preferred_read_replica = 2;
+    results[4].partition.diverging_epoch = Some(EpochEnd {
         epoch: 1,
         end_offset: 1,
     });
-    answers[5] = found(5, 0, 10);
-    let news = session.answer(1, answers.clone()).unwrap();
-    assert_eq!(indexes(&news), [1, 2, 3, 4, 5]);
+    results[5] = read_result(5, 0, 10);
+    let updates = session.filter_results(1, results.clone()).unwrap();
+    assert_eq!(indexes(&updates), [1, 2, 3, 4, 5]);
     // Offsets are reported once. An error or a preferred read replica is reported for as long as it
     // lasts.
-    go_on(&mut session, 2);
-    answers[5] = found(5, 0, 0);
-    let news = session.answer(2, answers).unwrap();
-    assert_eq!(indexes(&news), [3, 4]);
+    next_request(&mut session, 2);
+    results[5] = read_result(5, 0, 0);
+    let updates = session.filter_results(2, results).unwrap();
+    assert_eq!(indexes(&updates), [3, 4]);
 }
 
 #[test]
-fn trap_11_a_partition_is_told_of_again_when_its_error_is_over() {
+fn a_partition_is_reported_again_when_its_error_ends() {
     let mut session = opened(2);
     let failed = PartitionResult {
         is_idle: false,
@@ -134,26 +136,30 @@ fn trap_11_a_partition_is_told_of_again_when_its_error_is_over() {
         partition: FetchPartitionResponse::failed(1, ErrorCode::NotLeaderOrFollower),
     };
     for epoch in [1, 2] {
-        go_on(&mut session, epoch);
-        let news = session.answer(epoch, vec![found(0, 0, 0), failed.clone()]);
-        assert_eq!(indexes(&news.unwrap()), [1], "an error is always told");
+        next_request(&mut session, epoch);
+        let updates = session.filter_results(epoch, vec![read_result(0, 0, 0), failed.clone()]);
+        assert_eq!(indexes(&updates.unwrap()), [1], "an error is always told");
     }
-    go_on(&mut session, 3);
-    let news = session.answer(3, vec![found(0, 0, 0), found(1, 0, 0)]);
-    assert_eq!(indexes(&news.unwrap()), [1], "with the same high watermark");
-    go_on(&mut session, 4);
-    let news = session.answer(4, vec![found(0, 0, 0), found(1, 0, 0)]);
-    assert!(news.unwrap().is_empty());
+    next_request(&mut session, 3);
+    let updates = session.filter_results(3, vec![read_result(0, 0, 0), read_result(1, 0, 0)]);
+    assert_eq!(
+        indexes(&updates.unwrap()),
+        [1],
+        "with the same high watermark"
+    );
+    next_request(&mut session, 4);
+    let updates = session.filter_results(4, vec![read_result(0, 0, 0), read_result(1, 0, 0)]);
+    assert!(updates.unwrap().is_empty());
 }
 
 #[test]
-fn trap_11_requests_of_a_session_come_in_their_order_or_are_refused() {
+fn requests_of_a_session_come_in_their_order_or_are_refused() {
     let mut session = opened(1);
-    let ask = |session: &mut Session, epoch| {
+    let ask = |session: &mut FetchSession, epoch| {
         let request = request(1, epoch, vec![], vec![]);
         session.advance(
             epoch,
-            Naming::Names,
+            TopicNaming::Names,
             &request,
             (unchanged(), Instant::now()),
         )
@@ -170,48 +176,52 @@ fn trap_11_requests_of_a_session_come_in_their_order_or_are_refused() {
     );
     assert!(ask(&mut session, 2).is_ok());
     // The first request's response is late, and its client has moved on.
-    let late = session.answer(1, vec![found(0, 1, 1)]);
+    let late = session.filter_results(1, vec![read_result(0, 1, 1)]);
     assert_eq!(late, Err(ErrorCode::InvalidFetchSessionEpoch));
-    assert!(session.answer(2, vec![found(0, 1, 1)]).is_ok());
+    assert!(
+        session
+            .filter_results(2, vec![read_result(0, 1, 1)])
+            .is_ok()
+    );
 }
 
 #[test]
-fn trap_11_epochs_go_round_without_the_one_that_opens_a_session() {
+fn epochs_go_round_without_the_one_that_opens_a_session() {
     let mut session = opened(1);
     session.set_epoch(i32::MAX);
-    go_on(&mut session, i32::MAX);
-    go_on(&mut session, 1);
+    next_request(&mut session, i32::MAX);
+    next_request(&mut session, 1);
 }
 
 #[test]
-fn trap_06_a_session_that_mixes_names_and_ids_is_refused() {
+fn a_session_that_mixes_names_and_ids_is_refused() {
     let mut session = opened(1);
     let by_id = session.advance(
         1,
-        Naming::Ids,
+        TopicNaming::Ids,
         &request(1, 1, vec![], vec![]),
         (unchanged(), Instant::now()),
     );
     assert_eq!(by_id, Err(ErrorCode::FetchSessionTopicIdError));
     assert!(
-        !go_on(&mut session, 1).is_empty(),
+        !next_request(&mut session, 1).is_empty(),
         "the session has not changed"
     );
 }
 
 #[test]
-fn trap_09_partitions_that_gave_records_go_to_the_end_so_that_none_starves() {
+fn partitions_that_gave_records_go_to_the_end_so_that_none_starves() {
     let mut session = opened(PARTITIONS);
     let mut served = Vec::new();
     for epoch in 1..=2 * PARTITIONS {
-        let order = go_on(&mut session, epoch);
+        let order = next_request(&mut session, epoch);
         // Every partition has records, and a response has space for only one partition's.
         let first = order[0].partition.partition;
-        let answers = order.iter().map(|w| {
+        let results = order.iter().map(|w| {
             let index = w.partition.partition;
-            found(index, 100, if index == first { 10 } else { 0 })
+            read_result(index, 100, if index == first { 10 } else { 0 })
         });
-        session.answer(epoch, answers.collect()).unwrap();
+        session.filter_results(epoch, results.collect()).unwrap();
         served.push(first);
     }
     assert_eq!(served, [0, 1, 2, 3, 4, 5, 0, 1, 2, 3, 4, 5]);
@@ -222,16 +232,28 @@ fn forgotten_partitions_are_read_no_more_and_new_ones_come_last() {
     let mut session = opened(3);
     let request = request(1, 1, vec![partition(9, 4), partition(2, 8)], vec![0]);
     let order = session
-        .advance(1, Naming::Names, &request, (unchanged(), Instant::now()))
+        .advance(
+            1,
+            TopicNaming::Names,
+            &request,
+            (unchanged(), Instant::now()),
+        )
         .unwrap();
     let order: Vec<_> = order
         .iter()
         .map(|w| (w.partition.partition, w.partition.fetch_offset))
         .collect();
     assert_eq!(order, [(1, 0), (2, 8), (9, 4)]);
-    let news = session.answer(1, vec![found(1, 0, 0), found(2, 0, 0), found(9, 0, 0)]);
+    let updates = session.filter_results(
+        1,
+        vec![
+            read_result(1, 0, 0),
+            read_result(2, 0, 0),
+            read_result(9, 0, 0),
+        ],
+    );
     assert_eq!(
-        indexes(&news.unwrap()),
+        indexes(&updates.unwrap()),
         [9],
         "a new one is news whatever it holds"
     );
@@ -241,12 +263,12 @@ fn forgotten_partitions_are_read_no_more_and_new_ones_come_last() {
 fn a_session_keeps_no_frame_in_memory() {
     let frame = Bytes::from(vec![b'a'; 1 << 20]);
     let name = StrBytes::try_from(frame.slice(0..6)).unwrap();
-    let wanted = RequestedPartition {
+    let requested = RequestedPartition {
         token: 0,
         topic: Topic::Name(name),
         partition: partition(0, 0),
     };
-    let session = Session::open(Naming::Names, &[wanted], &[]);
+    let session = FetchSession::open(TopicNaming::Names, &[requested], &[]);
     assert!(frame.is_unique(), "{session:?}");
 }
 
@@ -254,13 +276,13 @@ fn a_session_keeps_no_frame_in_memory() {
 fn neighbours_of_one_topic_are_named_once() {
     let other = |index| PartitionResult {
         topic: Topic::Name("others".into()),
-        ..found(index, 0, 0)
+        ..read_result(index, 0, 0)
     };
     let topics = by_topic(vec![
-        found(0, 0, 0),
-        found(1, 0, 0),
+        read_result(0, 0, 0),
+        read_result(1, 0, 0),
         other(0),
-        found(2, 0, 0),
+        read_result(2, 0, 0),
     ]);
     let shape: Vec<_> = topics
         .iter()
@@ -269,25 +291,25 @@ fn neighbours_of_one_topic_are_named_once() {
     assert_eq!(shape, [("orders", 2), ("others", 1), ("orders", 1)]);
 }
 
-fn idle(wanted: &[RequestedPartition]) -> Vec<PartitionResult> {
+fn idle(requested: &[RequestedPartition]) -> Vec<PartitionResult> {
     let idle = |want: &RequestedPartition| PartitionResult {
         is_idle: true,
-        ..found(want.partition.partition, 0, 0)
+        ..read_result(want.partition.partition, 0, 0)
     };
-    wanted.iter().map(idle).collect()
+    requested.iter().map(idle).collect()
 }
 
 #[test]
 fn a_fetch_reads_only_what_changed_among_ten_thousand_partitions() {
     let (mut session, start) = (opened(10_000), Instant::now());
     let mut epoch = 0;
-    let mut fetch = |session: &mut Session, wants, conditions, now| {
+    let mut fetch = |session: &mut FetchSession, wants, conditions, now| {
         epoch += 1;
         let request = request(1, epoch, wants, vec![]);
-        let wanted = session.advance(epoch, Naming::Names, &request, (conditions, now));
-        let wanted = wanted.unwrap();
-        session.answer(epoch, idle(&wanted)).unwrap();
-        wanted
+        let requested = session.advance(epoch, TopicNaming::Names, &request, (conditions, now));
+        let requested = requested.unwrap();
+        session.filter_results(epoch, idle(&requested)).unwrap();
+        requested
     };
     let all = fetch(&mut session, vec![], unchanged(), start);
     assert_eq!(all.len(), 10_000);
@@ -308,13 +330,13 @@ fn a_fetch_reads_only_what_changed_among_ten_thousand_partitions() {
 #[test]
 fn a_superseded_request_takes_no_change_from_its_successor() {
     let mut session = opened(1);
-    let first = go_on(&mut session, 1);
-    let second = go_on(&mut session, 2);
+    let first = next_request(&mut session, 1);
+    let second = next_request(&mut session, 2);
     session.ready().push(first[0].token);
     let late = session.collect_ready(1);
     assert_eq!(late, Err(ErrorCode::InvalidFetchSessionEpoch));
-    session.answer(2, idle(&second)).unwrap();
-    assert_eq!(go_on(&mut session, 3), first);
+    session.filter_results(2, idle(&second)).unwrap();
+    assert_eq!(next_request(&mut session, 3), first);
 }
 
 // --- requests and the sessions of a broker ---------------------------------------------------------------
@@ -332,45 +354,45 @@ fn open(sessions: &Sessions, now: Instant, count: i32) -> i32 {
     let wants = (0..count).map(|index| partition(index, 0)).collect();
     let fetch = sessions.begin(
         now,
-        Naming::Names,
+        TopicNaming::Names,
         &request(0, 0, wants, vec![]),
         unchanged(),
     );
-    let answers: Vec<_> = (0..count).map(|index| found(index, 0, 0)).collect();
-    let (id, told) = sessions.finish(now, fetch.unwrap(), answers).unwrap();
-    assert_eq!(told.len(), usize::try_from(count).unwrap());
+    let results: Vec<_> = (0..count).map(|index| read_result(index, 0, 0)).collect();
+    let (id, reported) = sessions.finish(now, fetch.unwrap(), results).unwrap();
+    assert_eq!(reported.len(), usize::try_from(count).unwrap());
     id
 }
 
 #[test]
-fn trap_11_a_whole_request_opens_a_session_and_the_last_one_closes_it() {
+fn a_whole_request_opens_a_session_and_the_last_one_closes_it() {
     let (sessions, now) = (sessions(10, 100), Instant::now());
     let id = open(&sessions, now, 3);
     assert!(id > 0);
     let fetch = sessions.begin(
         now,
-        Naming::Names,
+        TopicNaming::Names,
         &request(id, 1, vec![], vec![]),
         unchanged(),
     );
     let fetch = fetch.unwrap();
     assert_eq!(fetch.partitions.len(), 3);
-    let news = sessions.finish(now, fetch, vec![found(0, 0, 0), found(1, 7, 0)]);
-    let (same, news) = news.unwrap();
-    assert_eq!((same, indexes(&news)), (id, vec![1]));
+    let updates = sessions.finish(now, fetch, vec![read_result(0, 0, 0), read_result(1, 7, 0)]);
+    let (same, updates) = updates.unwrap();
+    assert_eq!((same, indexes(&updates)), (id, vec![1]));
     let closing = sessions.begin(
         now,
-        Naming::Names,
+        TopicNaming::Names,
         &request(id, -1, vec![partition(0, 0)], vec![]),
         unchanged(),
     );
     let (none, whole) = sessions
-        .finish(now, closing.unwrap(), vec![found(0, 0, 0)])
+        .finish(now, closing.unwrap(), vec![read_result(0, 0, 0)])
         .unwrap();
     assert_eq!((none, whole.len()), (NO_SESSION, 1));
     let after = sessions.begin(
         now,
-        Naming::Names,
+        TopicNaming::Names,
         &request(id, 2, vec![], vec![]),
         unchanged(),
     );
@@ -379,13 +401,13 @@ fn trap_11_a_whole_request_opens_a_session_and_the_last_one_closes_it() {
 }
 
 #[test]
-fn trap_11_an_unknown_session_and_a_wrong_epoch_are_told_apart() {
+fn an_unknown_session_and_a_wrong_epoch_have_different_errors() {
     let (sessions, now) = (sessions(10, 100), Instant::now());
     let id = open(&sessions, now, 1);
     let ask = |id, epoch| {
         let fetch = sessions.begin(
             now,
-            Naming::Names,
+            TopicNaming::Names,
             &request(id, epoch, vec![], vec![]),
             unchanged(),
         );
@@ -402,7 +424,7 @@ fn a_session_whose_partitions_are_all_forgotten_is_over() {
     let id = open(&sessions, now, 1);
     let fetch = sessions.begin(
         now,
-        Naming::Names,
+        TopicNaming::Names,
         &request(id, 1, vec![], vec![0]),
         unchanged(),
     );
@@ -412,7 +434,7 @@ fn a_session_whose_partitions_are_all_forgotten_is_over() {
 }
 
 #[test]
-fn without_room_a_client_is_served_without_a_session() {
+fn with_a_full_cache_a_client_is_served_without_a_session() {
     let (full, now) = (sessions(1, 100), Instant::now());
     assert!(open(&full, now, 3) > 0);
     assert_eq!(open(&full, now, 90), NO_SESSION);
@@ -427,7 +449,7 @@ fn a_session_that_outgrows_the_limit_of_partitions_is_over() {
     let more = (3..9).map(|index| partition(index, 0)).collect();
     let fetch = sessions.begin(
         now,
-        Naming::Names,
+        TopicNaming::Names,
         &request(id, 1, more, vec![]),
         unchanged(),
     );
@@ -439,16 +461,16 @@ fn a_session_that_outgrows_the_limit_of_partitions_is_over() {
 // --- eviction ---
 
 /// A cache with two slots, whose session IDs count up from 1.
-struct Two {
-    cache: Cache<()>,
+struct TwoSlotCache {
+    cache: SessionCache<()>,
     now: Instant,
     last: i32,
 }
 
-impl Two {
+impl TwoSlotCache {
     fn new() -> Self {
         Self {
-            cache: Cache::new(CacheLimits {
+            cache: SessionCache::new(CacheLimits {
                 sessions: 2,
                 partitions: 1_000,
                 eviction_age: AGE,
@@ -478,7 +500,7 @@ impl Two {
 
 #[test]
 fn a_young_session_in_use_is_safe_from_consumers() {
-    let mut two = Two::new();
+    let mut two = TwoSlotCache::new();
     two.open(Privilege::Consumer, 1);
     two.open(Privilege::Consumer, 1);
     assert_eq!(two.open(Privilege::Consumer, 100), None);
@@ -486,8 +508,8 @@ fn a_young_session_in_use_is_safe_from_consumers() {
 }
 
 #[test]
-fn a_session_that_nobody_uses_makes_room_for_any() {
-    let mut two = Two::new();
+fn any_session_evicts_an_idle_one() {
+    let mut two = TwoSlotCache::new();
     two.open(Privilege::Replica, 100);
     two.later(100);
     two.open(Privilege::Consumer, 1);
@@ -498,8 +520,8 @@ fn a_session_that_nobody_uses_makes_room_for_any() {
 }
 
 #[test]
-fn an_old_session_makes_room_for_a_larger_one_only() {
-    let mut two = Two::new();
+fn only_a_larger_session_evicts_an_old_one() {
+    let mut two = TwoSlotCache::new();
     two.open(Privilege::Consumer, 10);
     two.open(Privilege::Consumer, 10);
     two.later(100);
@@ -513,7 +535,7 @@ fn an_old_session_makes_room_for_a_larger_one_only() {
 
 #[test]
 fn a_replica_takes_the_place_of_a_consumer_and_not_the_other_way_round() {
-    let mut two = Two::new();
+    let mut two = TwoSlotCache::new();
     two.open(Privilege::Consumer, 50);
     two.open(Privilege::Replica, 1);
     assert!(two.open(Privilege::Replica, 1).is_some());
@@ -524,8 +546,8 @@ fn a_replica_takes_the_place_of_a_consumer_and_not_the_other_way_round() {
 }
 
 #[test]
-fn only_unused_sessions_make_room_for_partitions() {
-    let mut two = Two::new();
+fn only_idle_sessions_are_evicted_for_partitions() {
+    let mut two = TwoSlotCache::new();
     two.open(Privilege::Consumer, 600);
     assert_eq!(two.open(Privilege::Consumer, 600), None);
     two.later(121);
@@ -535,9 +557,9 @@ fn only_unused_sessions_make_room_for_partitions() {
 
 #[test]
 fn a_number_is_given_once_and_never_one_that_means_none() {
-    let mut two = Two::new();
-    let mut dice = [5, 0, -3, 5, 9].into_iter();
-    let mut draw = || dice.next().expect("a number is left");
+    let mut two = TwoSlotCache::new();
+    let mut candidates = [5, 0, -3, 5, 9].into_iter();
+    let mut draw = || candidates.next().expect("a number is left");
     let now = two.now;
     let first = two.cache.insert(now, Privilege::Consumer, 1, (), &mut draw);
     let second = two.cache.insert(now, Privilege::Consumer, 1, (), &mut draw);
@@ -586,7 +608,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 
 /// The true state of a partition. Each byte is one record.
 #[derive(Debug, Default)]
-struct Place {
+struct ModelPartition {
     start: i64,
     end: i64,
     broken: bool,
@@ -594,9 +616,9 @@ struct Place {
 }
 
 /// What a client knows of a partition: fault, high watermark, log start.
-type Known = (bool, i64, i64);
+type ClientView = (bool, i64, i64);
 
-impl Place {
+impl ModelPartition {
     /// Notifies the subscriber once, as a replica does.
     fn changed(&mut self) -> &mut Self {
         if let Some((queue, token)) = self.subscriber.take() {
@@ -605,7 +627,7 @@ impl Place {
         self
     }
 
-    fn truth(&self) -> Known {
+    fn truth(&self) -> ClientView {
         if self.broken {
             (true, -1, -1)
         } else {
@@ -613,19 +635,19 @@ impl Place {
         }
     }
 
-    fn read(&self, wanted: &FetchPartition, room: &mut usize) -> FetchPartitionResponse {
+    fn read(&self, requested: &FetchPartition, capacity: &mut usize) -> FetchPartitionResponse {
         if self.broken {
             return FetchPartitionResponse::failed(
-                wanted.partition,
+                requested.partition,
                 ErrorCode::NotLeaderOrFollower,
             );
         }
-        let there = usize::try_from(self.end - wanted.fetch_offset).unwrap_or(0);
-        let bytes = there.min(*room);
-        *room -= bytes;
+        let there = usize::try_from(self.end - requested.fetch_offset).unwrap_or(0);
+        let bytes = there.min(*capacity);
+        *capacity -= bytes;
         FetchPartitionResponse {
             log_start_offset: self.start,
-            ..found(wanted.partition, self.end, bytes).partition
+            ..read_result(requested.partition, self.end, bytes).partition
         }
     }
 }
@@ -636,27 +658,29 @@ struct Client {
     epoch: i32,
     /// Its position in each partition, and the position that it last sent.
     positions: BTreeMap<i32, i64>,
-    said: BTreeMap<i32, i64>,
-    known: BTreeMap<i32, Known>,
+    sent_positions: BTreeMap<i32, i64>,
+    known: BTreeMap<i32, ClientView>,
 }
 
 impl Client {
     fn request(&mut self) -> FetchRequest {
         let whole = self.epoch == 0;
-        let said = std::mem::replace(&mut self.said, self.positions.clone());
+        let sent_positions = std::mem::replace(&mut self.sent_positions, self.positions.clone());
         let changed = self.positions.iter();
-        let wants = changed.filter(|(p, at)| whole || said.get(p) != Some(at));
+        let wants = changed.filter(|(p, at)| whole || sent_positions.get(p) != Some(at));
         let wants = wants.map(|(p, at)| partition(*p, *at)).collect();
-        let gone = said.keys().filter(|p| !self.positions.contains_key(p));
+        let gone = sent_positions
+            .keys()
+            .filter(|p| !self.positions.contains_key(p));
         let forgets = gone.filter(|_| !whole).copied().collect();
         request(self.session, self.epoch, wants, forgets)
     }
 
-    fn apply(&mut self, id: i32, told: Vec<PartitionResult>) {
+    fn apply(&mut self, id: i32, reported: Vec<PartitionResult>) {
         // A partition that is not named has no error.
         self.known.retain(|p, _| self.positions.contains_key(p));
         self.known.values_mut().for_each(|k| k.0 = false);
-        for PartitionResult { partition: p, .. } in told {
+        for PartitionResult { partition: p, .. } in reported {
             let known = (!p.error.is_none(), p.high_watermark, p.log_start_offset);
             self.known.insert(p.partition, known);
             *self.positions.get_mut(&p.partition).expect("it was wanted") +=
@@ -666,23 +690,23 @@ impl Client {
     }
 }
 
-type Places = BTreeMap<i32, Place>;
+type ModelPartitions = BTreeMap<i32, ModelPartition>;
 
 fn read(
     fetch: &FetchContext,
-    places: &mut Places,
+    model: &mut ModelPartitions,
     client: &Client,
-    mut room: usize,
+    mut capacity: usize,
 ) -> Vec<PartitionResult> {
     let read = |w: &RequestedPartition| {
         let (index, offset) = (w.partition.partition, w.partition.fetch_offset);
         assert_eq!(offset, client.positions[&index]);
-        let place = places.get_mut(&index).unwrap();
-        place.subscriber = Some((fetch.ready.clone(), w.token));
+        let state = model.get_mut(&index).unwrap();
+        state.subscriber = Some((fetch.ready.clone(), w.token));
         PartitionResult {
             topic: w.topic.clone(),
-            partition: place.read(&w.partition, &mut room),
-            is_idle: !place.broken && offset == place.end,
+            partition: state.read(&w.partition, &mut capacity),
+            is_idle: !state.broken && offset == state.end,
         }
     };
     fetch.partitions.iter().map(read).collect()
@@ -691,59 +715,59 @@ fn read(
 proptest! {
     /// The clock stands still, so no full scan makes up for a lost wakeup.
     #[test]
-    fn trap_11_a_client_by_its_session_knows_what_one_that_asks_in_full_knows(events in events()) {
+    fn a_session_gives_a_client_the_same_view_as_full_requests(events in events()) {
         let (sessions, now) = (sessions(4, 100), Instant::now());
-        let mut places: Places = (0..PARTITIONS).map(|index| (index, Place::default())).collect();
+        let mut model: ModelPartitions = (0..PARTITIONS).map(|index| (index, ModelPartition::default())).collect();
         let mut client = Client::default();
         client.positions.insert(0, 0);
         let begin = |client: &mut Client| {
-            sessions.begin(now, Naming::Names, &client.request(), unchanged()).unwrap()
+            sessions.begin(now, TopicNaming::Names, &client.request(), unchanged()).unwrap()
         };
         for event in events {
             match event {
-                Event::Append(p, n) => places.get_mut(&p).unwrap().changed().end += n,
+                Event::Append(p, n) => model.get_mut(&p).unwrap().changed().end += n,
                 Event::Trim(p) => {
-                    let place = places.get_mut(&p).unwrap().changed();
-                    place.start = (place.start + 1).min(place.end);
+                    let state = model.get_mut(&p).unwrap().changed();
+                    state.start = (state.start + 1).min(state.end);
                 }
-                Event::Break(p) => places.get_mut(&p).unwrap().changed().broken = true,
+                Event::Break(p) => model.get_mut(&p).unwrap().changed().broken = true,
                 // A lease returns without any notification.
-                Event::Repair(p) => places.get_mut(&p).unwrap().broken = false,
+                Event::Repair(p) => model.get_mut(&p).unwrap().broken = false,
                 Event::Want(p) => drop(client.positions.entry(p).or_insert(0)),
                 Event::Forget(p) => drop(client.positions.remove(&p)),
                 Event::Fetch(_) | Event::Woken(_) => {
-                    let room = if let Event::Fetch(room) = event { room } else { usize::MAX };
+                    let capacity = if let Event::Fetch(capacity) = event { capacity } else { usize::MAX };
                     let mut fetch = begin(&mut client);
-                    let mut found = read(&fetch, &mut places, &client, room);
+                    let mut found = read(&fetch, &mut model, &client, capacity);
                     if let Event::Woken(p) = event {
-                        places.get_mut(&p).unwrap().changed().end += 1;
+                        model.get_mut(&p).unwrap().changed().end += 1;
                         fetch.take_changed().unwrap();
-                        found = read(&fetch, &mut places, &client, room);
+                        found = read(&fetch, &mut model, &client, capacity);
                     }
-                    let (id, told) = sessions.finish(now, fetch, found).unwrap();
-                    client.apply(id, told);
+                    let (id, reported) = sessions.finish(now, fetch, found).unwrap();
+                    client.apply(id, reported);
                     let truth: BTreeMap<_, _> = client.positions.keys()
-                        .map(|p| (*p, places[p].truth())).collect();
+                        .map(|p| (*p, model[p].truth())).collect();
                     prop_assert_eq!(&client.known, &truth);
-                    for (p, position) in client.positions.iter().filter(|_| room == usize::MAX) {
-                        prop_assert!(places[p].broken || *position == places[p].end);
+                    for (p, position) in client.positions.iter().filter(|_| capacity == usize::MAX) {
+                        prop_assert!(model[p].broken || *position == model[p].end);
                     }
                 }
                 Event::Overtaken(p) => {
                     let fetch = begin(&mut client);
-                    let found = read(&fetch, &mut places, &client, 5);
-                    places.get_mut(&p).unwrap().changed().end += 1;
-                    let (id, told) = sessions.finish(now, fetch, found).unwrap();
-                    client.apply(id, told);
+                    let found = read(&fetch, &mut model, &client, 5);
+                    model.get_mut(&p).unwrap().changed().end += 1;
+                    let (id, reported) = sessions.finish(now, fetch, found).unwrap();
+                    client.apply(id, reported);
                 }
                 Event::Throttled => {
                     let fetch = begin(&mut client);
-                    read(&fetch, &mut places, &client, 5);
+                    read(&fetch, &mut model, &client, 5);
                     client.apply(fetch.session_id(), Vec::new());
                 }
-                Event::Lost(room) => {
+                Event::Lost(capacity) => {
                     let fetch = begin(&mut client);
-                    let found = read(&fetch, &mut places, &client, room);
+                    let found = read(&fetch, &mut model, &client, capacity);
                     sessions.finish(now, fetch, found).unwrap();
                     client.epoch = 0;
                 }

@@ -3,8 +3,10 @@
 //! No task holds the cache's lock and a session's lock at once. It takes a session's handle from
 //! the cache, uses the session, and then updates the cache.
 
-use super::cache::{Cache, CacheLimits, Privilege};
-use super::session::{Naming, PartitionResult, RequestedPartition, Session, requested_partitions};
+use super::cache::{CacheLimits, Privilege, SessionCache};
+use super::session::{
+    FetchSession, PartitionResult, RequestedPartition, TopicNaming, requested_partitions,
+};
 use logd_proto::ErrorCode;
 use logd_proto::fetch::FetchRequest;
 use logd_replication::partition::{ReadConditions, ReadyQueue};
@@ -19,18 +21,18 @@ const NO_EPOCH: i32 = -1;
 pub const FIRST_EPOCH: i32 = 0;
 pub const NO_SESSION: i32 = 0;
 
-type Shared = Arc<Mutex<Session>>;
+type SharedSession = Arc<Mutex<FetchSession>>;
 
 /// What a request has to do with sessions.
 enum FetchKind {
     Sessionless,
     /// It names all its partitions, and opens a session if the cache has space.
-    Full(Naming, Privilege),
+    Full(TopicNaming, Privilege),
     /// It names what has changed since the session's previous request.
     Incremental {
         id: i32,
         epoch: i32,
-        session: Shared,
+        session: SharedSession,
     },
 }
 
@@ -81,13 +83,13 @@ pub struct SessionCounts {
 
 #[derive(Debug)]
 pub struct Sessions {
-    cache: Mutex<Cache<Shared>>,
+    cache: Mutex<SessionCache<SharedSession>>,
 }
 
 impl Sessions {
     pub fn new(limits: CacheLimits) -> Self {
         Self {
-            cache: Mutex::new(Cache::new(limits)),
+            cache: Mutex::new(SessionCache::new(limits)),
         }
     }
 
@@ -111,7 +113,7 @@ impl Sessions {
     pub fn begin(
         &self,
         now: Instant,
-        naming: Naming,
+        naming: TopicNaming,
         request: &FetchRequest,
         conditions: ReadConditions,
     ) -> Result<FetchContext, ErrorCode> {
@@ -137,7 +139,7 @@ impl Sessions {
     fn begin_incremental(
         &self,
         now: Instant,
-        naming: Naming,
+        naming: TopicNaming,
         request: &FetchRequest,
         conditions: ReadConditions,
     ) -> Result<FetchContext, ErrorCode> {
@@ -183,15 +185,15 @@ impl Sessions {
             FetchKind::Sessionless => Ok((NO_SESSION, results)),
             FetchKind::Full(_, _) if fetch.partitions.is_empty() => Ok((NO_SESSION, results)),
             FetchKind::Full(naming, privilege) => {
-                let session = Session::open(naming, &fetch.partitions, &results);
+                let session = FetchSession::open(naming, &fetch.partitions, &results);
                 let (size, session) = (session.len(), Arc::new(Mutex::new(session)));
                 let mut cache = self.cache.lock();
                 let id = cache.insert(now, privilege, size, session, rand::random::<i32>);
                 Ok((id.unwrap_or(NO_SESSION), results))
             }
             FetchKind::Incremental { id, epoch, session } => {
-                let news = session.lock().answer(epoch, results)?;
-                Ok((id, news))
+                let updates = session.lock().filter_results(epoch, results)?;
+                Ok((id, updates))
             }
         }
     }

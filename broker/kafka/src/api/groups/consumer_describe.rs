@@ -1,8 +1,8 @@
 //! ConsumerGroupDescribe (KIP-848).
 
-use super::super::errors::told;
-use super::super::{Context, Services, operations};
-use super::{code, named, outcome, wire};
+use super::super::errors::to_wire;
+use super::super::{RequestContext, Services, operations};
+use super::{await_reply, code, require_group_id, to_wire_name};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_cluster::ClusterState;
 use logd_groups::consumer::MemberState;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 pub async fn describe(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let (mut groups, mut seen) = (Vec::new(), HashSet::new());
@@ -32,7 +32,7 @@ pub async fn describe(
             .unwrap_or_else(failed);
         group.group_id = id.clone();
         if group.error_code == 0 {
-            group.authorized_operations = operations::told(
+            group.authorized_operations = operations::authorized(
                 &services,
                 &context,
                 request.include_authorized_operations,
@@ -55,21 +55,21 @@ fn failed(code: ErrorCode) -> DescribedGroup {
         _ => None,
     };
     message!(DescribedGroup {
-        error_code: told(code),
+        error_code: to_wire(code),
         error_message: why.map(Into::into)
     })
 }
 
 async fn describe_group(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     id: &StrBytes,
 ) -> Result<DescribedGroup, ErrorCode> {
     services
-        .question(context, Operation::Describe, Kind::Group)
+        .authorization_check(context, Operation::Describe, Kind::Group)
         .check(id)?;
-    let id = named(id).map_err(code)?;
-    let group = outcome(services.groups.submit(id, Event::ConsumerDescribe).await)
+    let id = require_group_id(id).map_err(code)?;
+    let group = await_reply(services.groups.submit(id, Event::ConsumerDescribe).await)
         .await
         .map_err(code)?;
     let view = services.cluster.view();
@@ -78,7 +78,7 @@ async fn describe_group(
         .iter()
         .map(|(id, state)| member(id, state, &view))
         .collect();
-    let mut describable = services.question(context, Operation::Describe, Kind::Topic);
+    let mut describable = services.authorization_check(context, Operation::Describe, Kind::Topic);
     let assignments = members
         .iter()
         .flat_map(|m| [&m.assignment, &m.target_assignment]);
@@ -100,14 +100,20 @@ fn member(id: &Name, state: &MemberState, view: &ClusterState) -> Member {
     let mut held = BTreeSet::new();
     held.extend(current.assigned.keys().chain(current.revoking.keys()));
     message!(Member {
-        member_id: wire(id),
-        instance_id: metadata.instance_id.as_ref().map(wire),
-        rack_id: metadata.rack_id.as_ref().map(wire),
+        member_id: to_wire_name(id),
+        instance_id: metadata.instance_id.as_ref().map(to_wire_name),
+        rack_id: metadata.rack_id.as_ref().map(to_wire_name),
         member_epoch: current.epoch,
-        client_id: wire(&metadata.client_id),
-        client_host: wire(&metadata.client_host),
-        subscribed_topic_names: metadata.topics.iter().map(wire).collect(),
-        subscribed_topic_regex: Some(metadata.regex.as_ref().map(wire).unwrap_or_default()),
+        client_id: to_wire_name(&metadata.client_id),
+        client_host: to_wire_name(&metadata.client_host),
+        subscribed_topic_names: metadata.topics.iter().map(to_wire_name).collect(),
+        subscribed_topic_regex: Some(
+            metadata
+                .regex
+                .as_ref()
+                .map(to_wire_name)
+                .unwrap_or_default()
+        ),
         assignment: assignment(held.into_iter(), view),
         target_assignment: assignment(state.target.iter(), view),
         member_type: i8::from(metadata.classic.is_none()),

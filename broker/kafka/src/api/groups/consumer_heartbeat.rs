@@ -1,13 +1,13 @@
 //! ConsumerGroupHeartbeat (KIP-848).
 
-use super::super::errors::told;
-use super::super::{Context, Services};
-use super::{code, name, outcome, wire};
+use super::super::errors::to_wire;
+use super::super::{RequestContext, Services};
+use super::{await_reply, code, name, to_wire_name};
 use logd_base::access::{Kind, Operation};
 use logd_groups::consumer::{
     Assignor, ConsumerHeartbeat, HeartbeatResponse, JOIN_EPOCH, STATIC_LEAVE_EPOCH,
 };
-use logd_groups::{Event, Name, Refusal, Requester};
+use logd_groups::{Event, GroupError, Name, Requester};
 use logd_proto::consumer_group_records::{Partitions, by_topic};
 use logd_proto::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use logd_proto::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -24,34 +24,34 @@ type Error = (ErrorCode, String);
 
 pub async fn heartbeat(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let served = async {
         let heartbeat = admit(&services, &context, &request).await?;
         let member_id = heartbeat.member_id.clone();
         let event = |ticket| Event::ConsumerHeartbeat(ticket, Box::new(heartbeat));
-        let response = outcome(services.groups.submit(&request.group_id, event).await).await;
+        let response = await_reply(services.groups.submit(&request.group_id, event).await).await;
         Ok(encode(&member_id, response.map_err(explain)?))
     };
     served.await.unwrap_or_else(|(code, why): Error| {
         message!(ConsumerGroupHeartbeatResponse {
-            error_code: told(code),
+            error_code: to_wire(code),
             error_message: Some(why.into())
         })
     })
 }
 
-fn explain(refusal: Refusal) -> Error {
+fn explain(refusal: GroupError) -> Error {
     (code(refusal), refusal.to_string())
 }
 
 async fn admit(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerHeartbeat, Error> {
-    let mut describable = services.question(context, Operation::Describe, Kind::Topic);
+    let mut describable = services.authorization_check(context, Operation::Describe, Kind::Topic);
     for topic in request.subscribed_topic_names.iter().flatten() {
         describable.check(topic).map_err(|code| {
             (
@@ -182,7 +182,7 @@ fn encode(member_id: &Name, response: HeartbeatResponse) -> ConsumerGroupHeartbe
         })
     });
     message!(ConsumerGroupHeartbeatResponse {
-        member_id: Some(wire(member_id)),
+        member_id: Some(to_wire_name(member_id)),
         member_epoch: response.member_epoch,
         heartbeat_interval_ms: response
             .heartbeat_interval_ms

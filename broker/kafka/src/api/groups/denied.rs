@@ -3,9 +3,9 @@
 //!
 //! Requests that name several groups are authorized group by group in their handlers.
 
-use super::super::{Context, Services, errors};
-use super::membership::not_joined;
-use super::{name, told};
+use super::super::{RequestContext, Services, errors};
+use super::membership::join_error;
+use super::{name, to_wire};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_proto::api::served::{Request, Response};
 use logd_proto::messages::offset_commit_response::{
@@ -20,7 +20,7 @@ use logd_proto::{ErrorCode, message};
 /// The response to a request that must not reach its group. `None` for all other requests.
 pub async fn rejection(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &Request,
 ) -> Option<Response> {
     let (operation, group) = match request {
@@ -46,7 +46,7 @@ pub async fn rejection(
 /// the share coordinator: if that does not respond, the request passes.
 async fn id_conflict(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &Request,
 ) -> Option<Response> {
     let (group, code) = match request {
@@ -66,10 +66,10 @@ async fn id_conflict(
     }
 }
 
-fn response(context: &Context, request: &Request, code: ErrorCode) -> Option<Response> {
-    let error_code = told(code);
+fn response(context: &RequestContext, request: &Request, code: ErrorCode) -> Option<Response> {
+    let error_code = to_wire(code);
     Some(match request {
-        Request::JoinGroup(r) => not_joined(context.version, &name(&r.member_id), code).into(),
+        Request::JoinGroup(r) => join_error(context.version, &name(&r.member_id), code).into(),
         Request::SyncGroup(_) => message!(SyncGroupResponse {
             error_code,
             protocol_type: None,
@@ -81,13 +81,13 @@ fn response(context: &Context, request: &Request, code: ErrorCode) -> Option<Res
             message!(ConsumerGroupHeartbeatResponse { error_code }).into()
         }
         Request::LeaveGroup(_) => message!(LeaveGroupResponse { error_code }).into(),
-        Request::OffsetCommit(r) => not_committed(r, error_code).into(),
+        Request::OffsetCommit(r) => offset_commit_error(r, error_code).into(),
         Request::OffsetDelete(_) => message!(OffsetDeleteResponse { error_code }).into(),
         _ => return None,
     })
 }
 
-fn not_committed(request: &OffsetCommitRequest, error_code: i16) -> OffsetCommitResponse {
+fn offset_commit_error(request: &OffsetCommitRequest, error_code: i16) -> OffsetCommitResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|at| {
             message!(OffsetCommitResponsePartition {

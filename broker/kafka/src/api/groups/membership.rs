@@ -1,12 +1,14 @@
 //! JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
 
-use super::super::Context;
-use super::super::errors::told;
-use super::{code, instance, name, named, outcome, unless_stopped, verdict, wire};
+use super::super::RequestContext;
+use super::super::errors::to_wire;
+use super::{
+    await_reply, code, instance, name, require_group_id, result_code, to_wire_name, unless_stopped,
+};
 use bytes::Bytes;
 use logd_groups::{
-    Coordinator, Event, Heartbeat, Join, JoinReply, Joined, Leaving, Millis, Name, Protocol,
-    Refusal, Sync, Verdicts,
+    ClassicHeartbeat, ClassicJoinRequest, ClassicJoinResponse, ClassicSyncRequest, Event,
+    GroupCoordinator, GroupError, ItemResults, JoinReply, LeavingMember, Millis, Name, Protocol,
 };
 use logd_proto::messages::join_group_response::JoinGroupResponseMember;
 use logd_proto::messages::leave_group_response::MemberResponse;
@@ -31,13 +33,13 @@ const SYNC_PROTOCOL_SINCE: i16 = 5;
 const LEAVE_BATCH_SINCE: i16 = 3;
 
 pub async fn join<S: Future<Output = ()>>(
-    groups: &Coordinator,
-    context: &Context,
+    groups: &GroupCoordinator,
+    context: &RequestContext,
     request: JoinGroupRequest,
     stop: S,
 ) -> impl Future<Output = JoinGroupResponse> + use<S> {
     let version = context.version;
-    let submitted = match named(&request.group_id) {
+    let submitted = match require_group_id(&request.group_id) {
         Ok(group) => {
             let join = join_event(groups, context, &request);
             groups
@@ -46,7 +48,7 @@ pub async fn join<S: Future<Output = ()>>(
         }
         Err(refusal) => Err(refusal),
     };
-    let asked_by = name(&request.member_id);
+    let member_id = name(&request.member_id);
     async move {
         let reply = match submitted {
             Ok(answer) => unless_stopped(answer.wait(), stop)
@@ -55,16 +57,20 @@ pub async fn join<S: Future<Output = ()>>(
             Err(refusal) => JoinReply::Refused(refusal),
         };
         match reply {
-            JoinReply::Joined(seat) => joined(seat),
+            JoinReply::Joined(joined_member) => join_response(joined_member),
             JoinReply::MemberIdRequired(id) => {
-                not_joined(version, &id, ErrorCode::MemberIdRequired)
+                join_error(version, &id, ErrorCode::MemberIdRequired)
             }
-            JoinReply::Refused(refusal) => not_joined(version, &asked_by, code(refusal)),
+            JoinReply::Refused(refusal) => join_error(version, &member_id, code(refusal)),
         }
     }
 }
 
-fn join_event(groups: &Coordinator, context: &Context, request: &JoinGroupRequest) -> Join {
+fn join_event(
+    groups: &GroupCoordinator,
+    context: &RequestContext,
+    request: &JoinGroupRequest,
+) -> ClassicJoinRequest {
     let client_id: Name = context.client_id.as_ref().map(name).unwrap_or_default();
     let instance_id = instance(request.group_instance_id.as_ref());
     let session_timeout = Millis::from(request.session_timeout_ms);
@@ -81,7 +87,7 @@ fn join_event(groups: &Coordinator, context: &Context, request: &JoinGroupReques
             metadata: Bytes::copy_from_slice(&protocol.metadata),
         })
         .collect();
-    Join {
+    ClassicJoinRequest {
         member_id: name(&request.member_id),
         fresh_member_id: groups.fresh_member_id(instance_id.as_ref().unwrap_or(&client_id)),
         instance_id,
@@ -91,49 +97,49 @@ fn join_event(groups: &Coordinator, context: &Context, request: &JoinGroupReques
         rebalance_timeout,
         protocol_type: name(&request.protocol_type),
         protocols,
-        takes_member_id: context.version >= MEMBER_ID_REQUIRED_SINCE,
-        takes_skip: context.version >= SKIP_ASSIGNMENT_SINCE,
+        supports_member_id_required: context.version >= MEMBER_ID_REQUIRED_SINCE,
+        supports_skip_assignment: context.version >= SKIP_ASSIGNMENT_SINCE,
         reason: instance(request.reason.as_ref()),
     }
 }
 
-fn joined(seat: Joined) -> JoinGroupResponse {
-    let members = seat
+fn join_response(joined_member: ClassicJoinResponse) -> JoinGroupResponse {
+    let members = joined_member
         .members
         .into_iter()
         .map(|member| {
             message!(JoinGroupResponseMember {
-                member_id: wire(&member.member_id),
-                group_instance_id: member.instance_id.as_ref().map(wire),
+                member_id: to_wire_name(&member.member_id),
+                group_instance_id: member.instance_id.as_ref().map(to_wire_name),
                 metadata: member.metadata,
             })
         })
         .collect();
     message!(JoinGroupResponse {
-        generation_id: seat.generation,
-        protocol_type: Some(wire(&seat.protocol_type)),
-        protocol_name: Some(wire(&seat.protocol)),
-        leader: wire(&seat.leader),
-        skip_assignment: seat.skip_assignment,
-        member_id: wire(&seat.member_id),
+        generation_id: joined_member.generation,
+        protocol_type: Some(to_wire_name(&joined_member.protocol_type)),
+        protocol_name: Some(to_wire_name(&joined_member.protocol)),
+        leader: to_wire_name(&joined_member.leader),
+        skip_assignment: joined_member.skip_assignment,
+        member_id: to_wire_name(&joined_member.member_id),
         members,
     })
 }
 
-pub(super) fn not_joined(version: i16, member_id: &Name, code: ErrorCode) -> JoinGroupResponse {
+pub(super) fn join_error(version: i16, member_id: &Name, code: ErrorCode) -> JoinGroupResponse {
     let none = (version < NULL_PROTOCOL_SINCE).then(StrBytes::default);
     message!(JoinGroupResponse {
-        error_code: told(code),
+        error_code: to_wire(code),
         generation_id: -1,
         protocol_type: none.clone(),
         protocol_name: none,
-        member_id: wire(member_id),
+        member_id: to_wire_name(member_id),
     })
 }
 
 pub async fn sync<S: Future<Output = ()>>(
-    groups: &Coordinator,
-    context: &Context,
+    groups: &GroupCoordinator,
+    context: &RequestContext,
     request: SyncGroupRequest,
     stop: S,
 ) -> impl Future<Output = SyncGroupResponse> + use<S> {
@@ -147,15 +153,15 @@ pub async fn sync<S: Future<Output = ()>>(
         Err(refusal) => Err(refusal),
     };
     async move {
-        let synced = unless_stopped(outcome(submitted), stop).await;
-        match synced.map_err(as_expected_by_sync) {
-            Ok(share) => message!(SyncGroupResponse {
-                protocol_type: Some(wire(&share.protocol_type)),
-                protocol_name: Some(wire(&share.protocol)),
-                assignment: share.assignment,
+        let synced = unless_stopped(await_reply(submitted), stop).await;
+        match synced.map_err(map_sync_error) {
+            Ok(assigned) => message!(SyncGroupResponse {
+                protocol_type: Some(to_wire_name(&assigned.protocol_type)),
+                protocol_name: Some(to_wire_name(&assigned.protocol)),
+                assignment: assigned.assignment,
             }),
             Err(refusal) => message!(SyncGroupResponse {
-                error_code: told(code(refusal)),
+                error_code: to_wire(code(refusal)),
                 protocol_type: None,
                 protocol_name: None,
             }),
@@ -165,23 +171,26 @@ pub async fn sync<S: Future<Output = ()>>(
 
 /// Clients treat COORDINATOR_LOAD_IN_PROGRESS in SyncGroup as fatal. Like Kafka, tell them to
 /// rejoin instead.
-fn as_expected_by_sync(refusal: Refusal) -> Refusal {
+fn map_sync_error(refusal: GroupError) -> GroupError {
     match refusal {
-        Refusal::Loading => Refusal::RebalanceInProgress,
+        GroupError::Loading => GroupError::RebalanceInProgress,
         other => other,
     }
 }
 
-fn check_sync<'a>(context: &Context, request: &'a SyncGroupRequest) -> Result<&'a str, Refusal> {
-    let told = request.protocol_type.is_some() && request.protocol_name.is_some();
-    if context.version >= SYNC_PROTOCOL_SINCE && !told {
-        return Err(Refusal::InconsistentProtocol);
+fn check_sync<'a>(
+    context: &RequestContext,
+    request: &'a SyncGroupRequest,
+) -> Result<&'a str, GroupError> {
+    let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+    if context.version >= SYNC_PROTOCOL_SINCE && !has_protocol {
+        return Err(GroupError::InconsistentProtocol);
     }
-    named(&request.group_id)
+    require_group_id(&request.group_id)
 }
 
-fn sync_event(request: &SyncGroupRequest) -> Sync {
-    Sync {
+fn sync_event(request: &SyncGroupRequest) -> ClassicSyncRequest {
+    ClassicSyncRequest {
         member_id: name(&request.member_id),
         generation: request.generation_id,
         instance_id: instance(request.group_instance_id.as_ref()),
@@ -190,24 +199,24 @@ fn sync_event(request: &SyncGroupRequest) -> Sync {
         assignments: request
             .assignments
             .iter()
-            .map(|share| {
-                let assignment = Bytes::copy_from_slice(&share.assignment);
-                (name(&share.member_id), assignment)
+            .map(|assigned| {
+                let assignment = Bytes::copy_from_slice(&assigned.assignment);
+                (name(&assigned.member_id), assignment)
             })
             .collect(),
     }
 }
 
 pub async fn heartbeat(
-    groups: &Coordinator,
+    groups: &GroupCoordinator,
     request: HeartbeatRequest,
 ) -> impl Future<Output = HeartbeatResponse> + use<> {
-    let heartbeat = Heartbeat {
+    let heartbeat = ClassicHeartbeat {
         member_id: name(&request.member_id),
         generation: request.generation_id,
         instance_id: instance(request.group_instance_id.as_ref()),
     };
-    let submitted = match named(&request.group_id) {
+    let submitted = match require_group_id(&request.group_id) {
         Ok(group) => {
             let event = |ticket| Event::Heartbeat(ticket, heartbeat);
             groups.submit(group, event).await
@@ -215,26 +224,26 @@ pub async fn heartbeat(
         Err(refusal) => Err(refusal),
     };
     async move {
-        let beat = match outcome(submitted).await {
+        let beat = match await_reply(submitted).await {
             // As in Kafka: clients do not expect this error here, and session timers restart once
             // the group is loaded.
-            Err(Refusal::Loading) => Ok(()),
+            Err(GroupError::Loading) => Ok(()),
             beat => beat,
         };
         message!(HeartbeatResponse {
-            error_code: verdict(beat)
+            error_code: result_code(beat)
         })
     }
 }
 
 pub async fn leave(
-    groups: &Coordinator,
-    context: &Context,
+    groups: &GroupCoordinator,
+    context: &RequestContext,
     request: LeaveGroupRequest,
 ) -> impl Future<Output = LeaveGroupResponse> + use<> {
     let batch = context.version >= LEAVE_BATCH_SINCE;
     let leaving = leaving(&request, batch);
-    let submitted = match named(&request.group_id) {
+    let submitted = match require_group_id(&request.group_id) {
         Ok(group) => {
             let leaving = leaving.clone();
             groups
@@ -243,12 +252,12 @@ pub async fn leave(
         }
         Err(refusal) => Err(refusal),
     };
-    async move { left(leaving, outcome(submitted).await, batch) }
+    async move { leave_response(leaving, await_reply(submitted).await, batch) }
 }
 
-fn leaving(request: &LeaveGroupRequest, batch: bool) -> Vec<Leaving> {
+fn leaving(request: &LeaveGroupRequest, batch: bool) -> Vec<LeavingMember> {
     if !batch {
-        return vec![Leaving {
+        return vec![LeavingMember {
             member_id: name(&request.member_id),
             instance_id: None,
             reason: None,
@@ -257,7 +266,7 @@ fn leaving(request: &LeaveGroupRequest, batch: bool) -> Vec<Leaving> {
     request
         .members
         .iter()
-        .map(|member| Leaving {
+        .map(|member| LeavingMember {
             member_id: name(&member.member_id),
             instance_id: instance(member.group_instance_id.as_ref()),
             reason: instance(member.reason.as_ref()),
@@ -265,24 +274,28 @@ fn leaving(request: &LeaveGroupRequest, batch: bool) -> Vec<Leaving> {
         .collect()
 }
 
-fn left(leaving: Vec<Leaving>, verdicts: Verdicts, batch: bool) -> LeaveGroupResponse {
-    match verdicts {
+fn leave_response(
+    leaving: Vec<LeavingMember>,
+    results: ItemResults,
+    batch: bool,
+) -> LeaveGroupResponse {
+    match results {
         Err(refusal) => message!(LeaveGroupResponse {
-            error_code: told(code(refusal))
+            error_code: to_wire(code(refusal))
         }),
         // Old versions have one member and only the top-level error code.
-        Ok(verdicts) if !batch => message!(LeaveGroupResponse {
-            error_code: verdicts.into_iter().map(verdict).next().unwrap_or(0)
+        Ok(results) if !batch => message!(LeaveGroupResponse {
+            error_code: results.into_iter().map(result_code).next().unwrap_or(0)
         }),
-        Ok(verdicts) => {
+        Ok(results) => {
             let members = leaving
                 .into_iter()
-                .zip(verdicts)
+                .zip(results)
                 .map(|(leaving, outcome)| {
                     message!(MemberResponse {
-                        member_id: wire(&leaving.member_id),
-                        group_instance_id: leaving.instance_id.as_ref().map(wire),
-                        error_code: verdict(outcome),
+                        member_id: to_wire_name(&leaving.member_id),
+                        group_instance_id: leaving.instance_id.as_ref().map(to_wire_name),
+                        error_code: result_code(outcome),
                     })
                 })
                 .collect();
@@ -300,14 +313,18 @@ mod tests {
     use std::net::Ipv4Addr;
 
     /// A coordinator whose groups are not loaded before the test is over.
-    fn loading() -> Coordinator {
+    fn loading() -> GroupCoordinator {
         let log = MemoryLog::leading();
         *log.load_delay.lock() = std::time::Duration::from_secs(3_600);
-        Coordinator::register(&runtime_over(log), logd_groups::Settings::default()).unwrap()
+        GroupCoordinator::register(
+            &runtime_over(log),
+            logd_groups::GroupCoordinatorSettings::default(),
+        )
+        .unwrap()
     }
 
-    fn context(api: ApiKey, version: i16) -> Context {
-        Context {
+    fn context(api: ApiKey, version: i16) -> RequestContext {
+        RequestContext {
             client_id: None,
             principal: Principal::anonymous(),
             peer: (Ipv4Addr::LOCALHOST, 1).into(),
@@ -324,10 +341,10 @@ mod tests {
     async fn while_a_group_is_loaded_its_members_get_the_answers_that_clients_expect() {
         let groups = loading();
         let context = context(ApiKey::SyncGroup, 3);
-        let asked = message!(SyncGroupRequest {
+        let request = message!(SyncGroupRequest {
             group_id: "g".into()
         });
-        let synced = sync(&groups, &context, asked, std::future::pending()).await;
+        let synced = sync(&groups, &context, request, std::future::pending()).await;
         let expected = ErrorCode::RebalanceInProgress.code();
         assert_eq!(synced.await.error_code, expected);
 
@@ -341,9 +358,9 @@ mod tests {
     async fn a_rebalance_never_waits_for_less_than_no_time() {
         let groups = loading();
         let context = context(ApiKey::JoinGroup, 5);
-        let asked = message!(JoinGroupRequest {
+        let request = message!(JoinGroupRequest {
             rebalance_timeout_ms: -5
         });
-        assert_eq!(join_event(&groups, &context, &asked).rebalance_timeout, 0);
+        assert_eq!(join_event(&groups, &context, &request).rebalance_timeout, 0);
     }
 }

@@ -3,16 +3,16 @@
 //! Offsets are kept by topic name, as Kafka keeps them, with the id the topic had. An offset of a
 //! topic that was deleted and created again is not the new topic's offset, so it is not served.
 
-use super::super::errors::{told, understood};
-use super::super::permission::Question;
-use super::super::{Context, Services};
-use super::{code, instance, name, outcome, settled, verdict, wire};
+use super::super::errors::{for_version, to_wire};
+use super::super::permission::AuthorizationCheck;
+use super::super::{RequestContext, Services};
+use super::{await_reply, await_reply_or_code, code, instance, name, result_code, to_wire_name};
 use futures_util::future::join_all;
 use logd_base::access::{Kind, Operation, Resource};
 use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState, MIRROR_CLIENT_ID};
 use logd_groups::{
-    Answer, Commit, CommittedOffset, Event, Fetched, FetchedOffset, Name, OffsetToCommit, Refusal,
-    Verdicts, Wanted,
+    CommitRequest, CommittedOffset, Event, FetchedOffset, FetchedOffsets, GroupError, ItemResults,
+    Name, OffsetSelection, OffsetToCommit, PendingReply,
 };
 use logd_proto::api::served::ApiKey;
 use logd_proto::messages::offset_commit_request::{
@@ -45,13 +45,13 @@ const SEVERAL_GROUPS_SINCE: i16 = 8;
 const FETCH_ERROR_SINCE: i16 = 2;
 
 /// The topic lookups that offset requests need.
-pub(super) trait Topics {
+pub(super) trait TopicLookup {
     fn id_of(&self, name: &str) -> Option<Uuid>;
     fn name_of(&self, id: &Uuid) -> Option<Name>;
     fn has_partition(&self, id: &Uuid, index: i32) -> bool;
 }
 
-impl Topics for ClusterState {
+impl TopicLookup for ClusterState {
     fn id_of(&self, name: &str) -> Option<Uuid> {
         self.topic(name).map(|topic| topic.id)
     }
@@ -68,18 +68,18 @@ impl Topics for ClusterState {
 
 /// A commit's response, until the group has decided about the offsets that passed validation.
 pub(super) struct PendingCommit {
-    asked: Vec<Asked>,
+    commit_topics: Vec<CommitTopic>,
 }
 
 impl PendingCommit {
     /// Also returns what the group is to commit. `by_id`: the request names topics by their ids.
     pub fn validate(
-        topics: &impl Topics,
-        mut readable: Question<'_>,
+        topics: &impl TopicLookup,
+        mut readable: AuthorizationCheck<'_>,
         request: OffsetCommitRequest,
         by_id: bool,
-    ) -> (Self, Commit) {
-        let known: Vec<Known> = request
+    ) -> (Self, CommitRequest) {
+        let known: Vec<ResolvedTopic> = request
             .topics
             .iter()
             .map(|topic| {
@@ -90,29 +90,29 @@ impl PendingCommit {
                 }
             })
             .collect();
-        let refusal = |known: &Known, index| match known {
+        let refusal = |known: &ResolvedTopic, index| match known {
             Err(code) => Some(*code),
             Ok((_, id)) => {
                 (!topics.has_partition(id, index)).then_some(ErrorCode::UnknownTopicOrPartition)
             }
         };
         let commit = commit_event(&request, &known, refusal);
-        let asked = places(request.topics, known, refusal);
-        (Self { asked }, commit)
+        let commit_topics = validate_partitions(request.topics, known, refusal);
+        (Self { commit_topics }, commit)
     }
 
-    pub fn into_response(self, verdicts: Verdicts) -> OffsetCommitResponse {
-        committed(self.asked, verdicts)
+    pub fn into_response(self, results: ItemResults) -> OffsetCommitResponse {
+        commit_response(self.commit_topics, results)
     }
 }
 
 pub async fn commit(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> impl Future<Output = OffsetCommitResponse> + use<> {
     let topics = services.cluster.view();
-    let readable = services.question(context, Operation::Read, Kind::Topic);
+    let readable = services.authorization_check(context, Operation::Read, Kind::Topic);
     let (group, by_id) = (request.group_id.clone(), context.version >= TOPIC_IDS_SINCE);
     let (pending, mut commit) = PendingCommit::validate(&*topics, readable, request, by_id);
     commit.supports_member_epoch = context.version >= MEMBER_EPOCH_SINCE;
@@ -123,18 +123,18 @@ pub async fn commit(
         Some(services.groups.submit(&group, event).await)
     };
     async move {
-        let verdicts = match submitted {
-            Some(submitted) => outcome(submitted).await,
+        let results = match submitted {
+            Some(submitted) => await_reply(submitted).await,
             None => Ok(Vec::new()),
         };
-        pending.into_response(verdicts)
+        pending.into_response(results)
     }
 }
 
 /// The name and ID of a topic, or the error for all its partitions.
-type Known = Result<(Name, Uuid), ErrorCode>;
+type ResolvedTopic = Result<(Name, Uuid), ErrorCode>;
 
-fn resolve(topics: &impl Topics, by_name: &StrBytes, id: &Uuid, by_id: bool) -> Known {
+fn resolve(topics: &impl TopicLookup, by_name: &StrBytes, id: &Uuid, by_id: bool) -> ResolvedTopic {
     if by_id {
         let name = topics.name_of(id).ok_or(ErrorCode::UnknownTopicId)?;
         Ok((name, *id))
@@ -147,20 +147,20 @@ fn resolve(topics: &impl Topics, by_name: &StrBytes, id: &Uuid, by_id: bool) -> 
 
 fn commit_event(
     request: &OffsetCommitRequest,
-    known: &[Known],
-    refusal: impl Fn(&Known, i32) -> Option<ErrorCode>,
-) -> Commit {
+    known: &[ResolvedTopic],
+    refusal: impl Fn(&ResolvedTopic, i32) -> Option<ErrorCode>,
+) -> CommitRequest {
     let requested = request.topics.iter().zip(known);
     let count =
         requested.map(|(topic, known)| known.as_ref().map_or(0, |_| topic.partitions.len()));
     let mut offsets = Vec::with_capacity(count.sum());
     for (topic, known) in request.topics.iter().zip(known) {
         let Ok((name, id)) = known else { continue };
-        let there = topic.partitions.iter();
-        let there = there.filter(|at| refusal(known, at.partition_index).is_none());
-        offsets.extend(there.map(|at| offset(name, id, at)));
+        let valid = topic.partitions.iter();
+        let valid = valid.filter(|at| refusal(known, at.partition_index).is_none());
+        offsets.extend(valid.map(|at| offset(name, id, at)));
     }
-    Commit {
+    CommitRequest {
         member_id: name(&request.member_id),
         generation: request.generation_id_or_member_epoch,
         instance_id: instance(request.group_instance_id.as_ref()),
@@ -185,38 +185,38 @@ fn offset(topic: &Name, id: &Uuid, at: &OffsetCommitRequestPartition) -> OffsetT
 
 /// A topic's name, ID and partitions, for the response. A partition that failed validation has its
 /// error.
-type Asked = (StrBytes, Uuid, Vec<(i32, Option<ErrorCode>)>);
+type CommitTopic = (StrBytes, Uuid, Vec<(i32, Option<ErrorCode>)>);
 
-fn places(
+fn validate_partitions(
     topics: Vec<OffsetCommitRequestTopic>,
-    known: Vec<Known>,
-    refusal: impl Fn(&Known, i32) -> Option<ErrorCode>,
-) -> Vec<Asked> {
-    let asked = topics.into_iter().zip(known);
-    let asked = asked.map(|(topic, known)| {
+    known: Vec<ResolvedTopic>,
+    refusal: impl Fn(&ResolvedTopic, i32) -> Option<ErrorCode>,
+) -> Vec<CommitTopic> {
+    let commit_topics = topics.into_iter().zip(known);
+    let commit_topics = commit_topics.map(|(topic, known)| {
         let indexes = topic.partitions.iter().map(|at| at.partition_index);
         let partitions = indexes.map(|index| (index, refusal(&known, index)));
         (topic.name, topic.topic_id, partitions.collect())
     });
-    asked.collect()
+    commit_topics.collect()
 }
 
-fn committed(asked: Vec<Asked>, verdicts: Verdicts) -> OffsetCommitResponse {
-    let (mut verdicts, otherwise) = match verdicts {
-        Ok(verdicts) => (verdicts.into_iter(), Ok(())),
+fn commit_response(commit_topics: Vec<CommitTopic>, results: ItemResults) -> OffsetCommitResponse {
+    let (mut results, otherwise) = match results {
+        Ok(results) => (results.into_iter(), Ok(())),
         Err(refusal) => (Vec::new().into_iter(), Err(refusal)),
     };
     let mut partition = |(partition_index, refused): (i32, Option<ErrorCode>)| {
         let error_code = match refused {
-            Some(code) => told(code),
-            None => verdict(verdicts.next().unwrap_or(otherwise)),
+            Some(code) => to_wire(code),
+            None => result_code(results.next().unwrap_or(otherwise)),
         };
         message!(OffsetCommitResponsePartition {
             partition_index,
             error_code,
         })
     };
-    let topics = asked
+    let topics = commit_topics
         .into_iter()
         .map(|(name, topic_id, partitions)| {
             let partitions = partitions.into_iter().map(&mut partition).collect();
@@ -231,43 +231,46 @@ fn committed(asked: Vec<Asked>, verdicts: Verdicts) -> OffsetCommitResponse {
 }
 
 /// One group's part of an OffsetFetch request, while it waits for the group's reply.
-struct Underway {
+struct PendingFetch {
     group: StrBytes,
     /// Requested topics that get an error instead of offsets.
     refused: Vec<(OffsetFetchRequestTopics, ErrorCode)>,
     /// The request names no topics, so it gets all that its client may describe.
     all: bool,
     /// The requested partitions. Old versions list them in the response even if the group fails.
-    asked: Vec<(Name, i32)>,
+    partitions: Vec<(Name, i32)>,
     /// The client does not want offsets that an open transaction may still change.
     stable: bool,
-    submitted: Result<Answer<Result<Fetched, Refusal>>, ErrorCode>,
+    submitted: Result<PendingReply<Result<FetchedOffsets, GroupError>>, ErrorCode>,
 }
 
 pub async fn fetch(
     services: &Arc<Services>,
-    context: &Context,
+    context: &RequestContext,
     request: OffsetFetchRequest,
 ) -> impl Future<Output = OffsetFetchResponse> + use<> {
     let (version, topics) = (context.version, services.cluster.view());
-    let mut shown = services.question(context, Operation::Describe, Kind::Group);
-    let (mut underway, stable) = (Vec::new(), request.require_stable);
+    let mut describable = services.authorization_check(context, Operation::Describe, Kind::Group);
+    let (mut pending, stable) = (Vec::new(), request.require_stable);
     for group in requested(version, request) {
-        let allowed = shown.check(&group.group_id);
-        let begun = begin(services, &*topics, context, allowed, group).await;
-        underway.push(Underway { stable, ..begun });
+        let allowed = describable.check(&group.group_id);
+        let submitted = begin(services, &*topics, context, allowed, group).await;
+        pending.push(PendingFetch {
+            stable,
+            ..submitted
+        });
     }
     let (services, context) = (services.clone(), context.clone());
     async move {
         let finish = |group| finish(&services, &*topics, &context, group);
-        let mut groups = join_all(underway.into_iter().map(finish)).await;
+        let mut groups = join_all(pending.into_iter().map(finish)).await;
         if context.client_id.as_deref() != Some(MIRROR_CLIENT_ID) {
             hide_mirror_marks(&mut groups);
         }
         if version >= SEVERAL_GROUPS_SINCE {
             message!(OffsetFetchResponse { groups })
         } else {
-            one_group(version, groups.into_iter().next().unwrap_or_default())
+            to_single_group(version, groups.into_iter().next().unwrap_or_default())
         }
     }
 }
@@ -304,15 +307,15 @@ fn requested(version: i16, request: OffsetFetchRequest) -> Vec<OffsetFetchReques
 
 async fn begin(
     services: &Services,
-    topics: &impl Topics,
-    context: &Context,
+    topics: &impl TopicLookup,
+    context: &RequestContext,
     allowed: Result<(), ErrorCode>,
     request: OffsetFetchRequestGroup,
-) -> Underway {
+) -> PendingFetch {
     let mut refused = Vec::new();
-    let mut asked = Vec::new();
+    let mut partitions = Vec::new();
     let all = request.topics.is_none();
-    let mut shown = services.question(context, Operation::Describe, Kind::Topic);
+    let mut describable = services.authorization_check(context, Operation::Describe, Kind::Topic);
     for topic in request.topics.unwrap_or_default() {
         let known = if context.version >= TOPIC_IDS_SINCE {
             let known = topics.name_of(&topic.topic_id);
@@ -323,12 +326,12 @@ async fn begin(
         // A client that may not describe the group gets no offsets, so its topics need no
         // authorization.
         let known = match allowed {
-            Ok(()) => known.and_then(|name| shown.check(&name).map(|()| name)),
+            Ok(()) => known.and_then(|name| describable.check(&name).map(|()| name)),
             Err(_) => known,
         };
         match known {
             Ok(name) => {
-                asked.extend(
+                partitions.extend(
                     topic
                         .partition_indexes
                         .iter()
@@ -338,15 +341,15 @@ async fn begin(
             Err(code) => refused.push((topic, code)),
         }
     }
-    let wanted = if all {
-        Wanted::All
+    let selection = if all {
+        OffsetSelection::All
     } else {
-        Wanted::These(asked.clone())
+        OffsetSelection::Partitions(partitions.clone())
     };
     let member_id = request.member_id.as_ref().map(name).unwrap_or_default();
     let member = (!member_id.is_empty() || request.member_epoch >= 0)
         .then_some((member_id, request.member_epoch));
-    let event = |ticket| Event::FetchOffsets(ticket, wanted, member);
+    let event = |ticket| Event::FetchOffsets(ticket, selection, member);
     let submitted = match allowed {
         Ok(()) => {
             let submitted = services.groups.submit(&request.group_id, event);
@@ -354,24 +357,24 @@ async fn begin(
         }
         Err(code) => Err(code),
     };
-    Underway {
+    PendingFetch {
         submitted,
         group: request.group_id,
         refused,
         all,
-        asked,
+        partitions,
         stable: false,
     }
 }
 
 async fn finish(
     services: &Services,
-    topics: &impl Topics,
-    context: &Context,
-    fetch: Underway,
+    topics: &impl TopicLookup,
+    context: &RequestContext,
+    fetch: PendingFetch,
 ) -> OffsetFetchResponseGroup {
     let version = context.version;
-    let mut read = settled(fetch.submitted).await;
+    let mut read = await_reply_or_code(fetch.submitted).await;
     if let Ok(rows) = &mut read
         && fetch.all
     {
@@ -381,32 +384,35 @@ async fn finish(
         rows.unstable.retain(|(topic, _)| may_see(topic));
     }
     let (rows, failed) = match read {
-        Ok(rows) => (told_stable(rows, fetch.stable), None),
+        Ok(rows) => (mark_unstable(rows, fetch.stable), None),
         // Version 1 has no top-level error code, so each requested partition carries the error.
         Err(code) if version < FETCH_ERROR_SINCE => {
             let nothing = |(topic, index)| (topic, index, Ok(None));
-            (fetch.asked.into_iter().map(nothing).collect(), Some(code))
+            (
+                fetch.partitions.into_iter().map(nothing).collect(),
+                Some(code),
+            )
         }
         Err(code) => (Vec::new(), Some(code)),
     };
-    let mut answer = gather(topics, version, rows);
+    let mut response_topics = group_by_topic(topics, version, rows);
     if failed.is_none() || version < FETCH_ERROR_SINCE {
-        answer.extend(fetch.refused.into_iter().map(refused_topic));
+        response_topics.extend(fetch.refused.into_iter().map(refused_topic));
     }
     let error = failed.unwrap_or_default();
     message!(OffsetFetchResponseGroup {
         group_id: fetch.group,
-        topics: answer,
-        error_code: told(understood(ApiKey::OffsetFetch, version, error)),
+        topics: response_topics,
+        error_code: to_wire(for_version(ApiKey::OffsetFetch, version, error)),
     })
 }
 
 /// A topic, a partition, and its committed offset or error.
-type Row = (Name, i32, Result<Option<CommittedOffset>, ErrorCode>);
+type OffsetEntry = (Name, i32, Result<Option<CommittedOffset>, ErrorCode>);
 
 /// With `stable`, offsets that are pending in a transaction get a retriable error (KIP-447).
-fn told_stable(fetched: Fetched, stable: bool) -> Vec<Row> {
-    let Fetched {
+fn mark_unstable(fetched: FetchedOffsets, stable: bool) -> Vec<OffsetEntry> {
+    let FetchedOffsets {
         mut offsets,
         mut unstable,
     } = fetched;
@@ -422,7 +428,7 @@ fn told_stable(fetched: Fetched, stable: bool) -> Vec<Row> {
     let unstable = unstable
         .iter()
         .map(|(t, index)| (t.clone(), *index, again.clone()));
-    let mut rows: Vec<Row> = stable.chain(unstable).collect();
+    let mut rows: Vec<OffsetEntry> = stable.chain(unstable).collect();
     rows.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
     rows
 }
@@ -440,8 +446,12 @@ fn refused_topic(
 }
 
 /// Groups the entries by topic. They arrive in request order, or sorted by topic.
-fn gather(topics: &impl Topics, version: i16, rows: Vec<Row>) -> Vec<OffsetFetchResponseTopics> {
-    let mut answer: Vec<OffsetFetchResponseTopics> = Vec::new();
+fn group_by_topic(
+    topics: &impl TopicLookup,
+    version: i16,
+    rows: Vec<OffsetEntry>,
+) -> Vec<OffsetFetchResponseTopics> {
+    let mut response_topics: Vec<OffsetFetchResponseTopics> = Vec::new();
     for (topic, index, offset) in rows {
         let id = topics.id_of(&topic);
         if version >= TOPIC_IDS_SINCE && id.is_none() {
@@ -452,26 +462,26 @@ fn gather(topics: &impl Topics, version: i16, rows: Vec<Row>) -> Vec<OffsetFetch
             Ok(offset) => (offset, ErrorCode::None),
             Err(code) => (None, code),
         };
-        let offset = offset.filter(|offset| is_of(offset, id));
+        let offset = offset.filter(|offset| matches_topic_id(offset, id));
         let row = partition(index, offset, code);
-        match answer
+        match response_topics
             .last_mut()
             .filter(|last| last.name.as_str() == &*topic)
         {
             Some(last) => last.partitions.push(row),
-            None => answer.push(message!(OffsetFetchResponseTopics {
-                name: wire(&topic),
+            None => response_topics.push(message!(OffsetFetchResponseTopics {
+                name: to_wire_name(&topic),
                 topic_id: id.unwrap_or_default(),
                 partitions: vec![row],
             })),
         }
     }
-    answer
+    response_topics
 }
 
 /// Whether the offset was committed for the topic that has the name now. Where either id is not
 /// known there is nothing to compare.
-fn is_of(offset: &CommittedOffset, id: Option<Uuid>) -> bool {
+fn matches_topic_id(offset: &CommittedOffset, id: Option<Uuid>) -> bool {
     let committed = Uuid::from_bytes(offset.topic_id);
     committed.is_zero() || id.is_none_or(|id| id == committed)
 }
@@ -481,13 +491,13 @@ fn partition(
     offset: Option<CommittedOffset>,
     error: ErrorCode,
 ) -> OffsetFetchResponsePartitions {
-    let error_code = told(error);
+    let error_code = to_wire(error);
     match offset {
         Some(offset) => message!(OffsetFetchResponsePartitions {
             partition_index,
             committed_offset: offset.offset,
             committed_leader_epoch: offset.leader_epoch,
-            metadata: Some(wire(&offset.metadata)),
+            metadata: Some(to_wire_name(&offset.metadata)),
             error_code,
         }),
         None => message!(OffsetFetchResponsePartitions {
@@ -501,8 +511,8 @@ fn partition(
 }
 
 /// Converts the response to the single-group format of older versions.
-fn one_group(version: i16, group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
-    let whole = group.error_code;
+fn to_single_group(version: i16, group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
+    let group_error = group.error_code;
     let older = |topic: OffsetFetchResponseTopics| {
         let partitions = topic
             .partitions
@@ -513,8 +523,8 @@ fn one_group(version: i16, group: OffsetFetchResponseGroup) -> OffsetFetchRespon
                     committed_offset: at.committed_offset,
                     committed_leader_epoch: at.committed_leader_epoch,
                     metadata: at.metadata,
-                    error_code: if version < FETCH_ERROR_SINCE && whole != 0 {
-                        whole
+                    error_code: if version < FETCH_ERROR_SINCE && group_error != 0 {
+                        group_error
                     } else {
                         at.error_code
                     },
@@ -528,6 +538,6 @@ fn one_group(version: i16, group: OffsetFetchResponseGroup) -> OffsetFetchRespon
     };
     message!(OffsetFetchResponse {
         topics: group.topics.into_iter().map(older).collect(),
-        error_code: whole,
+        error_code: group_error,
     })
 }

@@ -1,11 +1,11 @@
 //! ListGroups and DescribeGroups.
 
-use super::super::errors::told;
-use super::super::{Context, Services, operations, share};
-use super::{code, settled, wire};
+use super::super::errors::to_wire;
+use super::super::{RequestContext, Services, operations, share};
+use super::{await_reply_or_code, code, to_wire_name};
 use futures_util::future::join_all;
 use logd_base::access::{Kind, Operation, Resource};
-use logd_groups::{Description, Event, Listed, Refusal};
+use logd_groups::{ClassicDescription, Event, GroupError, GroupSummary};
 use logd_proto::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use logd_proto::messages::list_groups_response::ListedGroup;
 use logd_proto::messages::{
@@ -20,21 +20,21 @@ const NOT_FOUND_SINCE: i16 = 6;
 
 pub async fn list(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
     let may_see = |what: Resource<'_>| services.may_see(&context, Operation::Describe, what);
     let sees_all = may_see(Resource::CLUSTER);
     match all_groups(&services, &request).await {
         Ok(mut listed) => {
-            listed.retain(|group| is_wanted(&request, group));
+            listed.retain(|group| matches_filters(&request, group));
             listed.retain(|group| sees_all || may_see(Resource::group(&group.id)));
             listed.sort_by(|a, b| a.id.cmp(&b.id));
-            let groups = listed.iter().map(row).collect();
+            let groups = listed.iter().map(encode_listing).collect();
             message!(ListGroupsResponse { groups })
         }
         Err(refusal) => message!(ListGroupsResponse {
-            error_code: told(code(refusal))
+            error_code: to_wire(code(refusal))
         }),
     }
 }
@@ -42,7 +42,7 @@ pub async fn list(
 async fn all_groups(
     services: &Services,
     request: &ListGroupsRequest,
-) -> Result<Vec<Listed>, Refusal> {
+) -> Result<Vec<GroupSummary>, GroupError> {
     let mut listed = services.groups.list().await?;
     if !passes(&request.types_filter, "share") {
         return Ok(listed);
@@ -50,9 +50,9 @@ async fn all_groups(
     let share_groups = services.share.coordinator().list().await;
     listed.extend(
         share_groups
-            .map_err(|_| Refusal::Loading)?
+            .map_err(|_| GroupError::Loading)?
             .into_iter()
-            .map(|group| Listed {
+            .map(|group| GroupSummary {
                 id: group.id,
                 protocol_type: "share".into(),
                 state: share::state_name(group.members > 0),
@@ -64,20 +64,17 @@ async fn all_groups(
 
 /// An empty filter lets everything through.
 fn passes(filter: &[StrBytes], value: &str) -> bool {
-    filter.is_empty()
-        || filter
-            .iter()
-            .any(|wanted| wanted.eq_ignore_ascii_case(value))
+    filter.is_empty() || filter.iter().any(|entry| entry.eq_ignore_ascii_case(value))
 }
 
-fn is_wanted(request: &ListGroupsRequest, group: &Listed) -> bool {
+fn matches_filters(request: &ListGroupsRequest, group: &GroupSummary) -> bool {
     passes(&request.states_filter, group.state) && passes(&request.types_filter, group.group_type)
 }
 
-fn row(group: &Listed) -> ListedGroup {
+fn encode_listing(group: &GroupSummary) -> ListedGroup {
     message!(ListedGroup {
-        group_id: wire(&group.id),
-        protocol_type: wire(&group.protocol_type),
+        group_id: to_wire_name(&group.id),
+        protocol_type: to_wire_name(&group.protocol_type),
         group_state: group.state.into(),
         group_type: group.group_type.into(),
     })
@@ -85,46 +82,51 @@ fn row(group: &Listed) -> ListedGroup {
 
 pub async fn describe(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: DescribeGroupsRequest,
 ) -> impl Future<Output = DescribeGroupsResponse> + use<> {
     let version = context.version;
-    let asked = request.include_authorized_operations;
-    let mut underway = Vec::with_capacity(request.groups.len());
-    let mut shown = services.question(context, Operation::Describe, Kind::Group);
+    let include_operations = request.include_authorized_operations;
+    let mut pending = Vec::with_capacity(request.groups.len());
+    let mut describable = services.authorization_check(context, Operation::Describe, Kind::Group);
     for group in request.groups {
-        let submitted = match shown.check(&group) {
+        let submitted = match describable.check(&group) {
             Ok(()) => {
                 let submitted = services.groups.submit(&group, Event::Describe);
                 submitted.await.map_err(code)
             }
             Err(code) => Err(code),
         };
-        let operations = operations::told(services, context, asked, Resource::group(&group));
-        underway.push(async move { (group, operations, settled(submitted).await) });
+        let operations = operations::authorized(
+            services,
+            context,
+            include_operations,
+            Resource::group(&group),
+        );
+        pending.push(async move { (group, operations, await_reply_or_code(submitted).await) });
     }
     async move {
-        let groups = join_all(underway)
+        let groups = join_all(pending)
             .await
             .into_iter()
-            .map(|(group, operations, found)| described(version, operations, group, found))
+            .map(|(group, operations, found)| encode_result(version, operations, group, found))
             .collect();
         message!(DescribeGroupsResponse { groups })
     }
 }
 
-fn described(
+fn encode_result(
     version: i16,
     authorized_operations: i32,
     group_id: StrBytes,
-    found: Result<Description, ErrorCode>,
+    found: Result<ClassicDescription, ErrorCode>,
 ) -> DescribedGroup {
     let mut group = match found {
-        Ok(description) => present(group_id, description),
-        Err(ErrorCode::GroupIdNotFound) => absent(version, group_id),
+        Ok(description) => encode_group(group_id, description),
+        Err(ErrorCode::GroupIdNotFound) => missing_group(version, group_id),
         Err(code) => message!(DescribedGroup {
             group_id,
-            error_code: told(code)
+            error_code: to_wire(code)
         }),
     };
     if group.error_code == 0 {
@@ -133,28 +135,28 @@ fn described(
     group
 }
 
-fn absent(version: i16, group_id: StrBytes) -> DescribedGroup {
+fn missing_group(version: i16, group_id: StrBytes) -> DescribedGroup {
     let mut group = message!(DescribedGroup {
         group_state: "Dead".into()
     });
     if version >= NOT_FOUND_SINCE {
-        group.error_code = told(ErrorCode::GroupIdNotFound);
+        group.error_code = to_wire(ErrorCode::GroupIdNotFound);
         group.error_message = Some(format!("Group {} not found.", group_id.as_str()).into());
     }
     group.group_id = group_id;
     group
 }
 
-fn present(group_id: StrBytes, found: Description) -> DescribedGroup {
+fn encode_group(group_id: StrBytes, found: ClassicDescription) -> DescribedGroup {
     let members = found
         .members
         .into_iter()
         .map(|member| {
             message!(DescribedGroupMember {
-                member_id: wire(&member.member_id),
-                group_instance_id: member.instance_id.as_ref().map(wire),
-                client_id: wire(&member.client_id),
-                client_host: wire(&member.client_host),
+                member_id: to_wire_name(&member.member_id),
+                group_instance_id: member.instance_id.as_ref().map(to_wire_name),
+                client_id: to_wire_name(&member.client_id),
+                client_host: to_wire_name(&member.client_host),
                 member_metadata: member.metadata,
                 member_assignment: member.assignment,
             })
@@ -163,8 +165,8 @@ fn present(group_id: StrBytes, found: Description) -> DescribedGroup {
     message!(DescribedGroup {
         group_id,
         group_state: found.state.into(),
-        protocol_type: wire(&found.protocol_type),
-        protocol_data: wire(&found.protocol),
+        protocol_type: to_wire_name(&found.protocol_type),
+        protocol_data: to_wire_name(&found.protocol),
         members,
     })
 }

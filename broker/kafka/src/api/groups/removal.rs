@@ -1,11 +1,11 @@
 //! DeleteGroups and OffsetDelete.
 
-use super::super::errors::told;
-use super::super::{Context, Services};
-use super::{code, name, named, outcome, settled, verdict};
+use super::super::errors::to_wire;
+use super::super::{RequestContext, Services};
+use super::{await_reply, await_reply_or_code, code, name, require_group_id, result_code};
 use futures_util::future::join_all;
 use logd_base::access::{Kind, Operation};
-use logd_groups::{Event, Name, Refusal, Verdicts};
+use logd_groups::{Event, GroupError, ItemResults, Name};
 use logd_proto::messages::delete_groups_response::DeletableGroupResult;
 use logd_proto::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -18,11 +18,11 @@ use std::future::Future;
 
 pub async fn delete_groups(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: DeleteGroupsRequest,
 ) -> impl Future<Output = DeleteGroupsResponse> + use<> {
-    let mut deletable = services.question(context, Operation::Delete, Kind::Group);
-    let mut underway = Vec::with_capacity(request.groups_names.len());
+    let mut deletable = services.authorization_check(context, Operation::Delete, Kind::Group);
+    let mut pending = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
         let submitted = match deletable.check(&group) {
             Ok(()) => services
@@ -33,8 +33,8 @@ pub async fn delete_groups(
             Err(code) => Err(code),
         };
         let share = services.share.clone();
-        underway.push(async move {
-            let deleted = match settled(submitted).await {
+        pending.push(async move {
+            let deleted = match await_reply_or_code(submitted).await {
                 Err(ErrorCode::GroupIdNotFound) => {
                     share.coordinator().delete(&group).await.map_err(|e| e.code)
                 }
@@ -44,11 +44,11 @@ pub async fn delete_groups(
         });
     }
     async move {
-        let deleted = join_all(underway).await.into_iter();
+        let deleted = join_all(pending).await.into_iter();
         let results = deleted.map(|(group_id, deleted)| {
             message!(DeletableGroupResult {
                 group_id,
-                error_code: told(deleted.err().unwrap_or_default())
+                error_code: to_wire(deleted.err().unwrap_or_default())
             })
         });
         message!(DeleteGroupsResponse {
@@ -59,61 +59,64 @@ pub async fn delete_groups(
 
 pub async fn delete_offsets(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: OffsetDeleteRequest,
 ) -> impl Future<Output = OffsetDeleteResponse> + use<> {
     let topics = services.cluster.view();
-    let mut readable = services.question(context, Operation::Read, Kind::Topic);
-    let asked = request.topics.into_iter().map(|topic| {
+    let mut readable = services.authorization_check(context, Operation::Read, Kind::Topic);
+    let requested = request.topics.into_iter().map(|topic| {
         let allowed = readable.check(&topic.name);
         let known = topics.topic(&topic.name);
         let indexes = topic.partitions.iter().map(|at| at.partition_index);
-        let there = |index| match known.is_some_and(|known| known.target(index).is_some()) {
+        let validated = |index| match known.is_some_and(|known| known.target(index).is_some()) {
             true => Ok(()),
             false => Err(ErrorCode::UnknownTopicOrPartition),
         };
-        let partitions = indexes.map(|index| (index, allowed.and_then(|()| there(index))));
+        let partitions = indexes.map(|index| (index, allowed.and_then(|()| validated(index))));
         let partitions = partitions.collect();
         (topic.name, partitions)
     });
-    let asked: Asked = asked.collect();
-    let places: Vec<(Name, i32)> = asked.iter().flat_map(places).collect();
-    let event = |ticket| Event::DeleteOffsets(ticket, places);
-    let submitted = match named(&request.group_id) {
+    let requested: RequestedTopics = requested.collect();
+    let valid_partitions: Vec<(Name, i32)> = requested.iter().flat_map(valid_partitions).collect();
+    let event = |ticket| Event::DeleteOffsets(ticket, valid_partitions);
+    let submitted = match require_group_id(&request.group_id) {
         Ok(group) => services.groups.submit(group, event).await,
         Err(refusal) => Err(refusal),
     };
-    async move { deleted(asked, outcome(submitted).await) }
+    async move { offset_delete_response(requested, await_reply(submitted).await) }
 }
 
 /// A requested topic with its partitions, each with the result of its validation.
-type AskedTopic = (StrBytes, Vec<(i32, Result<(), ErrorCode>)>);
+type RequestedTopic = (StrBytes, Vec<(i32, Result<(), ErrorCode>)>);
 
-type Asked = Vec<AskedTopic>;
+type RequestedTopics = Vec<RequestedTopic>;
 
 /// The partitions that passed validation.
-fn places((topic, partitions): &AskedTopic) -> impl Iterator<Item = (Name, i32)> {
+fn valid_partitions((topic, partitions): &RequestedTopic) -> impl Iterator<Item = (Name, i32)> {
     let of = name(topic);
-    let there = partitions.iter().filter(|(_, there)| there.is_ok());
-    there.map(move |(index, _)| (of.clone(), *index))
+    let validated = partitions.iter().filter(|(_, validated)| validated.is_ok());
+    validated.map(move |(index, _)| (of.clone(), *index))
 }
 
-fn deleted(asked: Asked, verdicts: Verdicts) -> OffsetDeleteResponse {
-    let verdicts = match verdicts {
-        Ok(verdicts) => verdicts,
+fn offset_delete_response(
+    requested: RequestedTopics,
+    results: ItemResults,
+) -> OffsetDeleteResponse {
+    let results = match results {
+        Ok(results) => results,
         Err(refusal) => {
             return message!(OffsetDeleteResponse {
-                error_code: told(code(refusal))
+                error_code: to_wire(code(refusal))
             });
         }
     };
-    let mut verdicts = verdicts.into_iter();
-    let topics = asked.into_iter().map(|(name, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition_index, there)| {
-            let error_code = match there {
+    let mut results = results.into_iter();
+    let topics = requested.into_iter().map(|(name, partitions)| {
+        let partitions = partitions.into_iter().map(|(partition_index, validated)| {
+            let error_code = match validated {
                 // The group returns one result for each valid partition.
-                Ok(()) => verdict(verdicts.next().unwrap_or(Err(Refusal::NotAvailable))),
-                Err(code) => told(code),
+                Ok(()) => result_code(results.next().unwrap_or(Err(GroupError::NotAvailable))),
+                Err(code) => to_wire(code),
             };
             message!(OffsetDeleteResponsePartition {
                 partition_index,

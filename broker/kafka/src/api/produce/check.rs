@@ -8,7 +8,7 @@
 
 use super::error::ProduceError;
 use crate::api::Services;
-use crate::api::repacking::Turn;
+use crate::api::batch_workers::JobClass;
 use bytes::Bytes;
 use logd_base::metrics;
 use logd_proto::ErrorCode;
@@ -21,7 +21,7 @@ use logd_replication::partition::{AdmissionCache, Partition, ValidBatch};
 use std::time::Instant;
 
 /// From this version on, zstd may be used (KIP-110).
-const ZSTD: i16 = 7;
+const ZSTD_SINCE: i16 = 7;
 
 /// The most decompressed bytes that are validated in the connection's task, which takes about a
 /// millisecond.
@@ -30,7 +30,7 @@ const INLINE_BYTES_MAX: usize = 1 << 20;
 const INLINE_RECORDS_MAX: i32 = 50_000;
 
 /// The most decompressed bytes of a short job: a fraction of a second with any codec.
-const SHORT_TURN_BYTES_MAX: usize = 64 << 20;
+const SHORT_JOB_BYTES_MAX: usize = 64 << 20;
 
 /// Validates a batch and converts it to the form that its topic stores: sets the append time or
 /// changes the codec if the topic asks for that, and corrects a wrong maximum timestamp. Also
@@ -46,22 +46,22 @@ pub(super) async fn check(
     let now = cache.now_ms(services.now_ms);
     let config = cache.config(partition.topic_id(), || partition.config());
     let limits = BatchLimits {
-        zstd: version >= ZSTD,
+        zstd: version >= ZSTD_SINCE,
         // Timestamps are checked record by record, so that the error can name each record.
         ..BatchLimits::size(config.max_message_bytes())
     };
     let header =
         validate(&records, &limits).map_err(|e| ProduceError::invalid_batch(&records, &e))?;
     let rules = config.record_rules(now);
-    let found = match look_at_once(&records, &header, &rules) {
+    let found = match validate_inline(&records, &header, &rules) {
         Some(found) => found,
-        None => in_time(until, Box::pin(look_in_turn(services, &records, rules))).await?,
+        None => with_deadline(until, Box::pin(validate_on_pool(services, &records, rules))).await?,
     }?;
     let is_compressed = header.attributes.compression() != Some(Compression::None);
     let limit = config.max_decompressed_bytes();
     if is_compressed && found.bytes > limit {
         let sizes = check_record_sizes(services, &records, found.bytes, limit);
-        in_time(until, Box::pin(sizes)).await?;
+        with_deadline(until, Box::pin(sizes)).await?;
     }
     let (bytes, append_time) = if config.log_append_time() {
         (with_log_append_time(&records, now), now)
@@ -72,9 +72,14 @@ pub(super) async fn check(
     };
     let bytes = match (header.attributes.compression(), config.stored_as()) {
         (Some(from), Some(to)) if from != to.compression => {
-            in_time(
+            with_deadline(
                 until,
-                Box::pin(repacked(services, partition, bytes, found.bytes)),
+                Box::pin(recompress_for_topic(
+                    services,
+                    partition,
+                    bytes,
+                    found.bytes,
+                )),
             )
             .await?
         }
@@ -85,7 +90,7 @@ pub(super) async fn check(
 }
 
 /// Validates the records in the connection's task. `None` if that would take too long.
-fn look_at_once(
+fn validate_inline(
     records: &[u8],
     header: &BatchHeader,
     rules: &RecordRules,
@@ -97,10 +102,10 @@ fn look_at_once(
         return None;
     }
     let found = validate_records(records, rules, &|bytes| bytes <= INLINE_BYTES_MAX);
-    Some(found).filter(|found| !is_larger(found))
+    Some(found).filter(|found| !is_too_large(found))
 }
 
-fn is_larger<T>(found: &Result<T, RecordsError>) -> bool {
+fn is_too_large<T>(found: &Result<T, RecordsError>) -> bool {
     let too_large = |e| {
         matches!(
             e,
@@ -112,29 +117,31 @@ fn is_larger<T>(found: &Result<T, RecordsError>) -> bool {
 
 /// Validates the records on the blocking pool. The decompressed size is unknown beforehand, so a
 /// batch that proves too large for a short job starts again as a long one.
-async fn look_in_turn(
+async fn validate_on_pool(
     services: &Services,
     records: &Bytes,
     rules: RecordRules,
 ) -> Result<Result<RecordsSummary, RecordsError>, ProduceError> {
-    let look = |turn, bytes_max| {
+    let run_job = |class, bytes_max| {
         let records = records.clone();
-        services.repacking.work(turn, move |wanted| {
-            validate_records(&records, &rules, &|bytes| bytes <= bytes_max && wanted())
+        services.batch_workers.run(class, move |is_awaited| {
+            validate_records(&records, &rules, &|bytes| {
+                bytes <= bytes_max && is_awaited()
+            })
         })
     };
-    let found = look(Turn::Short, SHORT_TURN_BYTES_MAX).await;
+    let found = run_job(JobClass::Short, SHORT_JOB_BYTES_MAX).await;
     let found = match found {
-        Ok(found) if is_larger(&found) => look(Turn::Long, usize::MAX).await,
+        Ok(found) if is_too_large(&found) => run_job(JobClass::Long, usize::MAX).await,
         found => found,
     };
     found.map_err(ProduceError::internal)
 }
 
-fn turn_for(records_bytes: usize) -> Turn {
-    match records_bytes <= SHORT_TURN_BYTES_MAX {
-        true => Turn::Short,
-        false => Turn::Long,
+fn job_class(records_bytes: usize) -> JobClass {
+    match records_bytes <= SHORT_JOB_BYTES_MAX {
+        true => JobClass::Short,
+        false => JobClass::Long,
     }
 }
 
@@ -146,10 +153,13 @@ async fn check_record_sizes(
     limit: usize,
 ) -> Result<(), ProduceError> {
     let batch = batch.clone();
-    let work = move |wanted: &dyn Fn() -> bool| {
-        RecordStream::open(&batch, &|_| wanted())?.find_longer(limit)
+    let work = move |is_awaited: &dyn Fn() -> bool| {
+        RecordStream::open(&batch, &|_| is_awaited())?.find_longer(limit)
     };
-    let found = services.repacking.work(turn_for(records_bytes), work).await;
+    let found = services
+        .batch_workers
+        .run(job_class(records_bytes), work)
+        .await;
     let found = found.map_err(ProduceError::internal)?;
     let Some(index) = found? else {
         return Ok(());
@@ -161,7 +171,7 @@ async fn check_record_sizes(
 }
 
 /// Recompresses the batch with its topic's codec.
-async fn repacked(
+async fn recompress_for_topic(
     services: &Services,
     partition: &Partition,
     batch: Bytes,
@@ -172,17 +182,17 @@ async fn repacked(
         return Ok(batch);
     };
     let limit = config.max_message_bytes();
-    let turn = turn_for(records_bytes);
-    let asked = Instant::now();
-    let work = move |wanted: &dyn Fn() -> bool| {
-        let begun = Instant::now();
-        let done = recompressed(&batch, to, records_bytes, limit, &|_| wanted());
-        metrics::batch_repacked(begun - asked, begun.elapsed());
+    let class = job_class(records_bytes);
+    let queued_at = Instant::now();
+    let work = move |is_awaited: &dyn Fn() -> bool| {
+        let started = Instant::now();
+        let done = recompressed(&batch, to, records_bytes, limit, &|_| is_awaited());
+        metrics::batch_repacked(started - queued_at, started.elapsed());
         done
     };
-    let done = services.repacking.work(turn, work).await;
+    let done = services.batch_workers.run(class, work).await;
     let done = done.map_err(ProduceError::internal)?;
-    if is_larger(&done) {
+    if is_too_large(&done) {
         let codec = to.compression.name();
         let why = format!(
             "stored with compression.type {codec}, the record batch would be larger than the topic's max.message.bytes of {limit}"
@@ -192,7 +202,7 @@ async fn repacked(
     Ok(done?)
 }
 
-async fn in_time<T>(
+async fn with_deadline<T>(
     until: Instant,
     work: impl Future<Output = Result<T, ProduceError>>,
 ) -> Result<T, ProduceError> {
@@ -214,8 +224,8 @@ mod tests {
     async fn a_timeout_is_retriable_but_an_invalid_batch_is_not() {
         let now = Instant::now();
         let invalid = ready(Err(ProduceError::from(ErrorCode::InvalidRecord)));
-        let invalid = in_time::<()>(now, invalid).await.unwrap_err();
-        let late = in_time::<()>(now, pending()).await.unwrap_err();
+        let invalid = with_deadline::<()>(now, invalid).await.unwrap_err();
+        let late = with_deadline::<()>(now, pending()).await.unwrap_err();
         assert!(late.is_retriable() && !invalid.is_retriable());
     }
 }

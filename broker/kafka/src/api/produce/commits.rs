@@ -112,7 +112,7 @@ pub(super) struct PendingBatch {
     /// The result of `appending`, which must not be polled again.
     pub appended: Option<Appended>,
     /// The client uses `acks=all`, so the response waits for `min.insync.replicas`.
-    pub for_all: bool,
+    pub acks_all: bool,
     pub quirks: ClientQuirks,
 }
 
@@ -152,7 +152,7 @@ impl PendingBatch {
                 *self.appended.insert(appended)
             }
         };
-        if self.for_all {
+        if self.acks_all {
             self.partition
                 .writer()
                 .wait_for_min_isr(appended.base_offset)

@@ -39,7 +39,7 @@ impl ProduceError {
             AppendError::RetryInOrder { .. } if quirks.retries_only_with_new_metadata => {
                 ErrorCode::RequestTimedOut
             }
-            _ => errors::understood(ApiKey::Produce, version, errors::append(error)),
+            _ => errors::for_version(ApiKey::Produce, version, errors::append(error)),
         };
         Self::new(code, &error.to_string())
     }

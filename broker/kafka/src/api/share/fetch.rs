@@ -2,7 +2,7 @@
 
 use super::super::fetch::{downloads_max, read_conditions};
 use super::super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
-use super::super::{Answer, Context, Services, throttle};
+use super::super::{HandlerOutcome, RequestContext, Services, throttle};
 use super::{admit, check_id, check_member_id, status};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -88,7 +88,7 @@ fn decode(batches: &[WireBatch<'_>], may_renew: bool) -> Result<Vec<Acknowledgem
 /// A request within its session.
 struct SessionRequest<'a> {
     services: &'a Services,
-    context: &'a Context,
+    context: &'a RequestContext,
     session: Arc<Session>,
     settings: ShareSettings,
     /// Checked for each request: a session may outlast a permission.
@@ -99,7 +99,7 @@ struct SessionRequest<'a> {
 impl<'a> SessionRequest<'a> {
     fn begin(
         services: &'a Services,
-        context: &'a Context,
+        context: &'a RequestContext,
         (group, member): (&Option<StrBytes>, &Option<StrBytes>),
         epoch: i32,
     ) -> Result<Self, ShareError> {
@@ -154,7 +154,7 @@ impl<'a> SessionRequest<'a> {
             .is_err_and(|e| e.code == ErrorCode::NotLeaderOrFollower);
         let redirect = || {
             self.services
-                .redirect(self.context, ("", &id), index, &mut self.endpoints)
+                .leader_hint(self.context, ("", &id), index, &mut self.endpoints)
         };
         let leader = is_elsewhere.then(redirect).flatten();
         leader.map_or((-1, -1), |leader| (leader.leader_id, leader.leader_epoch))
@@ -221,10 +221,10 @@ macro_rules! wire_endpoints {
 
 pub async fn acknowledge(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> ShareAcknowledgeResponse {
-    let begun = match request.share_session_epoch {
+    let opened = match request.share_session_epoch {
         INITIAL_EPOCH => Err(ErrorCode::InvalidShareSessionEpoch.into()),
         epoch => SessionRequest::begin(
             &services,
@@ -233,8 +233,8 @@ pub async fn acknowledge(
             epoch,
         ),
     };
-    let (error_code, error_message) = status(&begun);
-    let Ok(mut session) = begun else {
+    let (error_code, error_message) = status(&opened);
+    let Ok(mut session) = opened else {
         return message!(ShareAcknowledgeResponse {
             error_code,
             error_message
@@ -272,15 +272,18 @@ pub async fn acknowledge(
 
 pub async fn fetch(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ShareFetchRequest,
-) -> Answer {
-    let (begun, mut fetching) = (Instant::now(), Duration::ZERO);
+) -> HandlerOutcome {
+    let (started, mut fetching) = (Instant::now(), Duration::ZERO);
     let outcome = serve_fetch(&services, &context, &request, &mut fetching).await;
-    metrics::request_answered(ApiKey::ShareFetch, begun.elapsed().saturating_sub(fetching));
+    metrics::request_answered(
+        ApiKey::ShareFetch,
+        started.elapsed().saturating_sub(fetching),
+    );
     let (error_code, error_message) = status(&outcome);
     match outcome {
-        Ok(answer) => answer,
+        Ok(handled) => handled,
         Err(error) => {
             // Clients retry at once.
             if error.code == ErrorCode::ShareSessionLimitReached {
@@ -290,7 +293,7 @@ pub async fn fetch(
                 error_code,
                 error_message
             });
-            Answer::Respond(response.into())
+            HandlerOutcome::Respond(response.into())
         }
     }
 }
@@ -301,16 +304,16 @@ fn max_wait(request: &ShareFetchRequest) -> Duration {
 
 fn limits(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &ShareFetchRequest,
 ) -> Result<FetchLimits, ShareError> {
-    let wanted = [
+    let requested = [
         request.max_bytes,
         request.min_bytes,
         request.max_records,
         request.max_wait_ms,
     ];
-    if request.is_renew_ack && wanted != [0; 4] {
+    if request.is_renew_ack && requested != [0; 4] {
         return Err(invalid(
             "with IsRenewAck, MaxBytes, MinBytes, MaxRecords and MaxWaitMs must be 0",
         ));
@@ -341,10 +344,10 @@ fn limits(
 /// `fetching` receives the time in which it acquired or waited for records.
 async fn serve_fetch(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &ShareFetchRequest,
     fetching: &mut Duration,
-) -> Result<Answer, ShareError> {
+) -> Result<HandlerOutcome, ShareError> {
     let (mut limits, epoch) = (
         limits(services, context, request)?,
         request.share_session_epoch,
@@ -374,17 +377,17 @@ async fn serve_fetch(
     // A busy partition must not starve the rest. Taking turns by epoch would: clients alternate fetches and acknowledgements.
     let first = rand::random_range(0..due.ids.len().max(1));
     due.ids.rotate_left(first);
-    let (begun, settings) = (Instant::now(), session.settings.clone());
+    let (started, settings) = (Instant::now(), session.settings.clone());
     let resolve = |id| session.consumer(id);
     let acquiring = logd_share::fetch(due, resolve, limits, &settings, services.stop());
     let results = Box::pin(acquiring).await;
-    *fetching = begun.elapsed();
+    *fetching = started.elapsed();
 
-    let has_news =
+    let has_result =
         |result: &Result<AcquiredRecords, _>| !result.as_ref().is_ok_and(|r| r.ranges.is_empty());
     let results = results.into_iter();
     let mut results: BTreeMap<_, _> = results
-        .filter(|(_, r)| epoch == INITIAL_EPOCH || has_news(r))
+        .filter(|(_, r)| epoch == INITIAL_EPOCH || has_result(r))
         .collect_btree();
     for id in confirmations.keys() {
         results
@@ -417,16 +420,17 @@ async fn serve_fetch(
         });
     // Withholding the records, as Fetch does, would cost each of them a delivery.
     let quotas = &services.cluster.view().quotas;
-    let wait = services
-        .throttles
-        .charge(quotas, throttle::names(context), CONSUMED, bytes);
+    let wait =
+        services
+            .throttles
+            .charge(quotas, throttle::quota_identity(context), CONSUMED, bytes);
     let response = message!(ShareFetchResponse {
-        throttle_time_ms: throttle::told(wait),
+        throttle_time_ms: throttle::to_throttle_ms(wait),
         responses: topics.collect(),
         acquisition_lock_timeout_ms: session.lock_timeout_ms(),
         node_endpoints: wire_endpoints!(fetched::NodeEndpoint, session.endpoints),
     });
-    Ok(Answer::ShareFetch(response, records))
+    Ok(HandlerOutcome::ShareFetch(response, records))
 }
 
 fn partition_response(

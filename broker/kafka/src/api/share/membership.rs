@@ -1,6 +1,6 @@
 //! ShareGroupHeartbeat and ShareGroupDescribe.
 
-use super::super::{Context, Services, operations};
+use super::super::{RequestContext, Services, operations};
 use super::{admit, check_id, check_member_id, creating_group, status};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_cluster::ClusterState;
@@ -27,7 +27,7 @@ pub fn state_name(has_members: bool) -> &'static str {
 
 pub async fn heartbeat(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
     let outcome = serve_heartbeat(&services, &context, &request).await;
@@ -42,12 +42,12 @@ pub async fn heartbeat(
 
 async fn serve_heartbeat(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &ShareGroupHeartbeatRequest,
 ) -> Result<ShareGroupHeartbeatResponse, ShareError> {
     let group = request.group_id.as_str();
     admit(services, context, Operation::Read, group)?;
-    let mut describable = services.question(context, Operation::Describe, Kind::Topic);
+    let mut describable = services.authorization_check(context, Operation::Describe, Kind::Topic);
     for topic in request.subscribed_topic_names.iter().flatten() {
         describable.check(topic)?;
     }
@@ -123,7 +123,7 @@ fn validate(request: &ShareGroupHeartbeatRequest) -> Result<(), ShareError> {
 
 pub async fn describe(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
     let (mut groups, mut seen) = (Vec::new(), HashSet::new());
@@ -134,9 +134,9 @@ pub async fn describe(
         let mut group = outcome.unwrap_or_default();
         (group.group_id, group.error_code, group.error_message) =
             (id.clone(), error_code, error_message);
-        let wanted = request.include_authorized_operations && error_code == 0;
+        let include_operations = request.include_authorized_operations && error_code == 0;
         group.authorized_operations =
-            operations::told(&services, &context, wanted, Resource::group(id));
+            operations::authorized(&services, &context, include_operations, Resource::group(id));
         groups.push(group);
     }
     message!(ShareGroupDescribeResponse { groups })
@@ -144,16 +144,16 @@ pub async fn describe(
 
 async fn describe_group(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     id: &str,
 ) -> Result<described::DescribedGroup, ShareError> {
     services
-        .question(context, Operation::Describe, Kind::Group)
+        .authorization_check(context, Operation::Describe, Kind::Group)
         .check(id)?;
     let (epoch, members) = services.share.coordinator().describe(id).await?;
     let view = services.cluster.view();
     let members: Vec<_> = members.into_iter().map(|m| member(m, &view)).collect();
-    let mut describable = services.question(context, Operation::Describe, Kind::Topic);
+    let mut describable = services.authorization_check(context, Operation::Describe, Kind::Topic);
     for topic in members.iter().flat_map(|m| &m.assignment.topic_partitions) {
         describable.check(&topic.topic_name)?;
     }

@@ -1,6 +1,6 @@
 //! DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets.
 
-use super::super::{Context, Services};
+use super::super::{RequestContext, Services};
 use super::{admit, check_id, creating_group, status};
 use logd_base::access::{Kind, Operation, Resource, shortened};
 use logd_cluster::{ClusterState, Topic};
@@ -26,15 +26,15 @@ use std::sync::Arc;
 
 pub async fn describe_offsets(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
     let (mut groups, mut seen) = (Vec::new(), HashSet::new());
-    for wanted in request.groups.iter().filter(|g| seen.insert(&g.group_id)) {
-        let outcome = offsets_of(&services, &context, wanted).await;
+    for requested in request.groups.iter().filter(|g| seen.insert(&g.group_id)) {
+        let outcome = offsets_of(&services, &context, requested).await;
         let (error_code, error_message) = status(&outcome);
         groups.push(message!(DescribeShareGroupOffsetsResponseGroup {
-            group_id: wanted.group_id.clone(),
+            group_id: requested.group_id.clone(),
             topics: outcome.unwrap_or_default(),
             error_code,
             error_message,
@@ -45,26 +45,31 @@ pub async fn describe_offsets(
 
 async fn offsets_of(
     services: &Services,
-    context: &Context,
-    wanted: &DescribeShareGroupOffsetsRequestGroup,
+    context: &RequestContext,
+    requested: &DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, ShareError> {
     services
-        .question(context, Operation::Describe, Kind::Group)
-        .check(&wanted.group_id)?;
-    let stored = match services.share.coordinator().offsets(&wanted.group_id).await {
+        .authorization_check(context, Operation::Describe, Kind::Group)
+        .check(&requested.group_id)?;
+    let stored = match services
+        .share
+        .coordinator()
+        .offsets(&requested.group_id)
+        .await
+    {
         // As in Kafka, a group that does not exist has no offsets.
         Err(error) if error.code == ErrorCode::GroupIdNotFound => BTreeMap::new(),
         stored => stored?,
     };
     let view = services.cluster.view();
     let mut selected: BTreeMap<Name, BTreeSet<i32>> = BTreeMap::new();
-    for topic in wanted.topics.iter().flatten() {
+    for topic in requested.topics.iter().flatten() {
         let partitions = selected
             .entry(topic.topic_name.as_str().into())
             .or_default();
         partitions.extend(&topic.partitions);
     }
-    for (id, index) in stored.keys().filter(|_| wanted.topics.is_none()) {
+    for (id, index) in stored.keys().filter(|_| requested.topics.is_none()) {
         if let Some(topic) = view.topic_by_id(id)
             && services.may_see(context, Operation::Describe, Resource::topic(&topic.name))
         {
@@ -80,7 +85,7 @@ async fn offsets_of(
         .flat_map(|(name, all)| all.iter().map(|index| (name.clone(), *index)));
     let started = started.filter(|(name, index)| snapshot_of(name, *index).is_some());
     let high_watermarks = (services.high_watermarks.0)(started.collect()).await;
-    let mut describable = services.question(context, Operation::Describe, Kind::Topic);
+    let mut describable = services.authorization_check(context, Operation::Describe, Kind::Topic);
     let topics = selected.into_iter().map(|(name, indexes)| {
         let allowed = describable.check(&name).map_err(ShareError::from);
         let partitions = indexes.into_iter().map(|index| {
@@ -115,12 +120,12 @@ async fn offsets_of(
 
 fn readable_topic<'v>(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     view: &'v ClusterState,
     name: &str,
 ) -> Result<&'v Topic, ShareError> {
     services
-        .question(context, Operation::Read, Kind::Topic)
+        .authorization_check(context, Operation::Read, Kind::Topic)
         .check(name)?;
     let topic = view.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     Ok(topic)
@@ -128,7 +133,7 @@ fn readable_topic<'v>(
 
 pub async fn alter_offsets(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
     let outcome = alter(&services, &context, &request).await;
@@ -143,16 +148,16 @@ pub async fn alter_offsets(
 
 async fn alter(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, ShareError> {
     let group = request.group_id.as_str();
     admit(services, context, Operation::Read, group)?;
     check_id("GroupId", group)?;
     let (view, mut resets, mut responses) = (services.cluster.view(), Vec::new(), Vec::new());
-    for wanted in &request.topics {
-        let topic = readable_topic(services, context, &view, &wanted.topic_name);
-        let partitions = wanted.partitions.iter().map(|partition| {
+    for requested in &request.topics {
+        let topic = readable_topic(services, context, &view, &requested.topic_name);
+        let partitions = requested.partitions.iter().map(|partition| {
             let partition_index = partition.partition_index;
             let reset = topic.clone().and_then(|topic| {
                 topic
@@ -170,7 +175,7 @@ async fn alter(
             })
         });
         responses.push(message!(AlterShareGroupOffsetsResponseTopic {
-            topic_name: wanted.topic_name.clone(),
+            topic_name: requested.topic_name.clone(),
             topic_id: topic.as_ref().map_or(Uuid::ZERO, |topic| topic.id),
             partitions: partitions.collect(),
         }));
@@ -187,7 +192,7 @@ async fn alter(
 
 pub async fn delete_offsets(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
     let outcome = delete(&services, &context, &request).await;
@@ -202,7 +207,7 @@ pub async fn delete_offsets(
 
 async fn delete(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeleteShareGroupOffsetsResponseTopic>, ShareError> {
     let group = request.group_id.as_str();
@@ -215,11 +220,11 @@ async fn delete(
         .iter()
         .map(|t| id_of(&t.topic_name))
         .collect();
-    let wanted: Vec<_> = ids.iter().flatten().copied().collect();
+    let requested: Vec<_> = ids.iter().flatten().copied().collect();
     let deleted = services
         .share
         .coordinator()
-        .delete_offsets(group, &wanted)
+        .delete_offsets(group, &requested)
         .await?;
     if !deleted.is_empty() {
         let (count, group) = (deleted.len(), shortened(group));

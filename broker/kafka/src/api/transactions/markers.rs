@@ -1,8 +1,8 @@
 //! WriteTxnMarkers: lets an operator end a hanging transaction.
 
-use crate::api::errors::{self, denied, told};
+use crate::api::errors::{self, denied, to_wire};
 use crate::api::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
-use crate::api::{Context, Services};
+use crate::api::{RequestContext, Services};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_cluster::Topic;
 use logd_groups::OFFSETS_TOPIC;
@@ -17,28 +17,28 @@ use std::sync::Arc;
 
 pub async fn write_markers(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    let enough = [Operation::Alter, Operation::ClusterAction].map(|op| (op, Resource::CLUSTER));
-    let may = services.may_by_any(&context, &enough);
+    let any_of = [Operation::Alter, Operation::ClusterAction].map(|op| (op, Resource::CLUSTER));
+    let may = services.may_by_any(&context, &any_of);
     let refused = (!may).then(|| denied(Kind::Cluster));
     let mut markers = Vec::with_capacity(request.markers.len());
     let wait = Arc::<LeaderWait>::default();
     for marker in request.markers {
-        markers.push(one(&services, &context, marker, refused, &wait).await);
+        markers.push(write_marker(&services, &context, marker, refused, &wait).await);
     }
     message!(WriteTxnMarkersResponse { markers })
 }
 
-async fn one(
+async fn write_marker(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     marker: WritableTxnMarker,
     refused: Option<ErrorCode>,
     wait: &Arc<LeaderWait>,
 ) -> WritableTxnMarkerResult {
-    let ending = MarkerRequest {
+    let marker_request = MarkerRequest {
         producer_id: marker.producer_id,
         epoch: marker.producer_epoch,
         bumps_epoch: false,
@@ -60,9 +60,18 @@ async fn one(
         for partition_index in topic.partition_indexes {
             let code = match resolved {
                 Err(code) => code,
-                Ok(topic) => end(services, topic, partition_index, ending, wait.clone()).await,
+                Ok(topic) => {
+                    end(
+                        services,
+                        topic,
+                        partition_index,
+                        marker_request,
+                        wait.clone(),
+                    )
+                    .await
+                }
             };
-            let error_code = told(code);
+            let error_code = to_wire(code);
             partitions.push(message!(WritableTxnMarkerPartitionResult {
                 partition_index,
                 error_code
@@ -83,7 +92,7 @@ async fn end(
     services: &Services,
     topic: &Topic,
     index: i32,
-    ending: MarkerRequest,
+    marker_request: MarkerRequest,
     wait: Arc<LeaderWait>,
 ) -> ErrorCode {
     let partition = match services.partition_of(topic, index) {
@@ -91,12 +100,15 @@ async fn end(
         Err(code) => return code,
     };
     if topic.name == OFFSETS_TOPIC {
-        let ended = services.groups.end_transaction(index, ending, None);
+        let ended = services.groups.end_transaction(index, marker_request, None);
         return match ended.await {
             Ok(()) => ErrorCode::None,
             Err(_) => ErrorCode::NotLeaderOrFollower,
         };
     }
-    let ended = partition.writer().end_transaction(ending, None, wait).await;
+    let ended = partition
+        .writer()
+        .end_transaction(marker_request, None, wait)
+        .await;
     ended.map_or_else(|error| errors::append(&error), |()| ErrorCode::None)
 }

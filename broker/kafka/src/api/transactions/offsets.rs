@@ -1,9 +1,9 @@
 //! A group's offsets as part of a transaction: AddOffsetsToTxn, and what TxnOffsetCommit needs of the transaction.
 
-use super::{allowed, code};
-use crate::api::errors::{denied, told};
-use crate::api::groups::{Refused, refused, stage};
-use crate::api::{Context, Services};
+use super::{authorize_transactional_id, code};
+use crate::api::errors::{denied, to_wire};
+use crate::api::groups::{TxnCommitError, error_response, stage};
+use crate::api::{RequestContext, Services};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_groups::OFFSETS_TOPIC;
 use logd_proto::messages::{
@@ -17,27 +17,27 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// From this version on, TxnOffsetCommit adds the group to the transaction (KIP-890).
-const ADDS_SINCE: i16 = 5;
+const IMPLICIT_ADD_SINCE: i16 = 5;
 /// From this version on, clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
 
 pub async fn add_offsets(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
     let added = add(&services, &context, &request).await;
-    let error_code = told(added.err().unwrap_or_default());
+    let error_code = to_wire(added.err().unwrap_or_default());
     message!(AddOffsetsToTxnResponse { error_code })
 }
 
 async fn add(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     request: &AddOffsetsToTxnRequest,
 ) -> Result<(), ErrorCode> {
     let id = &*request.transactional_id;
-    allowed(services, context, id)?;
+    authorize_transactional_id(services, context, id)?;
     if !services.may(context, Operation::Read, Resource::group(&request.group_id)) {
         return Err(denied(Kind::Group));
     }
@@ -56,35 +56,37 @@ async fn add(
 
 pub async fn commit_offsets(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    if let Err(code) = allowed(&services, &context, &request.transactional_id) {
-        return refused(&request, code);
+    if let Err(code) = authorize_transactional_id(&services, &context, &request.transactional_id) {
+        return error_response(&request, code);
     }
     if !services.may(
         &context,
         Operation::Read,
         Resource::group(&request.group_id),
     ) {
-        return refused(&request, denied(Kind::Group));
+        return error_response(&request, denied(Kind::Group));
     }
-    let readable = services.question(&context, Operation::Read, Kind::Topic);
-    let adds = context.version >= ADDS_SINCE;
+    let readable = services.authorization_check(&context, Operation::Read, Kind::Topic);
+    let adds = context.version >= IMPLICIT_ADD_SINCE;
     match stage(&services, readable, &request, context.version, adds).await {
         Ok(response) => response,
-        Err(Refused::Group(code)) => refused(&request, code),
-        Err(Refused::Transaction(why)) => refused(&request, not_part(why, context.version)),
+        Err(TxnCommitError::Group(code)) => error_response(&request, code),
+        Err(TxnCommitError::Transaction(why)) => {
+            error_response(&request, verification_code(why, context.version))
+        }
     }
 }
 
-fn not_part(why: VerificationError, version: i16) -> ErrorCode {
+fn verification_code(why: VerificationError, version: i16) -> ErrorCode {
     match why {
         VerificationError::ProducerIdMismatch => ErrorCode::InvalidProducerIdMapping,
         VerificationError::Fenced => ErrorCode::InvalidProducerEpoch,
         VerificationError::NotAdded if version < ABORTABLE_SINCE => ErrorCode::InvalidTxnState,
         VerificationError::NotAdded => ErrorCode::TransactionAbortable,
-        VerificationError::ConcurrentTransaction if version >= ADDS_SINCE => {
+        VerificationError::ConcurrentTransaction if version >= IMPLICIT_ADD_SINCE => {
             ErrorCode::ConcurrentTransactions
         }
         // Older clients retry on this code.

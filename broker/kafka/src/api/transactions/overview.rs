@@ -1,8 +1,8 @@
 //! DescribeTransactions and ListTransactions.
 
 use super::code;
-use crate::api::errors::told;
-use crate::api::{Context, Services};
+use crate::api::errors::to_wire;
+use crate::api::{RequestContext, Services};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_groups::re2::{Alphabet, translate};
 use logd_proto::messages::describe_transactions_response::{self as described, TopicData};
@@ -24,13 +24,14 @@ const PATTERN_LENGTH_MAX: usize = 1_000;
 
 pub async fn describe(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    let mut shown = services.question(&context, Operation::Describe, Kind::TransactionalId);
+    let mut describable =
+        services.authorization_check(&context, Operation::Describe, Kind::TransactionalId);
     let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
     for id in request.transactional_ids {
-        let found = match shown.check(&id) {
+        let found = match describable.check(&id) {
             Err(code) => Err(code),
             Ok(()) if id.is_empty() => Err(ErrorCode::InvalidRequest),
             Ok(()) => {
@@ -39,19 +40,19 @@ pub async fn describe(
             }
         };
         transaction_states.push(match found {
-            Ok(metadata) => one(&services, &context, id, &metadata),
+            Ok(metadata) => describe_transaction(&services, &context, id, &metadata),
             Err(code) => message!(described::TransactionState {
                 transactional_id: id,
-                error_code: told(code),
+                error_code: to_wire(code),
             }),
         });
     }
     message!(DescribeTransactionsResponse { transaction_states })
 }
 
-fn one(
+fn describe_transaction(
     services: &Services,
-    context: &Context,
+    context: &RequestContext,
     transactional_id: StrBytes,
     metadata: &TransactionMetadata,
 ) -> described::TransactionState {
@@ -78,12 +79,12 @@ fn one(
 
 pub async fn list(
     services: Arc<Services>,
-    context: Context,
+    context: RequestContext,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let failed = |code| {
         message!(ListTransactionsResponse {
-            error_code: told(code)
+            error_code: to_wire(code)
         })
     };
     let Ok(pattern) = pattern(request.transactional_id_pattern.as_deref()) else {
@@ -99,7 +100,7 @@ pub async fn list(
         .into_iter()
         .partition(|name| state_of(name).is_some());
     let now = (services.now_ms)();
-    let fits = |(id, metadata): &(Name, TransactionMetadata)| {
+    let matches_filters = |(id, metadata): &(Name, TransactionMetadata)| {
         let running = now.saturating_sub(metadata.started);
         let is_long = metadata.started >= 0 && running > request.duration_filter;
         let by_state = states.iter().any(|name| **name == *metadata.state.name());
@@ -114,9 +115,9 @@ pub async fn list(
                 Resource::transactional_id(id),
             )
     };
-    let mut fitting: Vec<_> = known.into_iter().filter(fits).collect();
-    fitting.sort_by(|(a, _), (b, _)| a.cmp(b));
-    let row = |(id, metadata): (Name, TransactionMetadata)| {
+    let mut matching: Vec<_> = known.into_iter().filter(matches_filters).collect();
+    matching.sort_by(|(a, _), (b, _)| a.cmp(b));
+    let encode = |(id, metadata): (Name, TransactionMetadata)| {
         message!(listed::TransactionState {
             transactional_id: StrBytes::from(&*id),
             producer_id: metadata.producer_id,
@@ -125,7 +126,7 @@ pub async fn list(
     };
     message!(ListTransactionsResponse {
         unknown_state_filters: unknown,
-        transaction_states: fitting.into_iter().map(row).collect(),
+        transaction_states: matching.into_iter().map(encode).collect(),
     })
 }
 

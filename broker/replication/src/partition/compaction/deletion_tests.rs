@@ -7,13 +7,13 @@ use crate::partition::blockage::NORMAL_WAIT;
 use crate::test_support::open;
 
 pub(super) const SETTINGS: Settings = Settings {
-    every: Duration::ZERO,
+    interval: Duration::ZERO,
     map_bytes: 1 << 20,
     bytes_per_second: 0,
     hash_seeds: [1, 2],
 };
 
-pub(super) const DIRT: Dirt = Dirt {
+pub(super) const DIRTY_RANGE: DirtyRange = DirtyRange {
     from: 0,
     to: 6,
     bytes: 1,
@@ -29,7 +29,7 @@ async fn dirty_partition() -> (tempfile::TempDir, Arc<Partition>) {
         end(&partition, 7, true).await;
         partition.replica.log.roll();
     }
-    assert_eq!(records(&partition, PLAIN, -1, &[1]).await, DIRT.to);
+    assert_eq!(records(&partition, PLAIN, -1, &[1]).await, DIRTY_RANGE.to);
     (dir, partition)
 }
 
@@ -41,10 +41,14 @@ async fn compaction_succeeds_after_delete_records() {
             .delete_records(start, &Default::default())
             .await
             .unwrap();
-        partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
         partition
             .cleaner()
-            .compact(DIRT, SETTINGS, 0, &|| true)
+            .move_snapshot(DIRTY_RANGE.to)
+            .await
+            .unwrap();
+        partition
+            .cleaner()
+            .compact(DIRTY_RANGE, SETTINGS, 0, &|| true)
             .await
             .unwrap();
         assert_eq!(
@@ -64,22 +68,33 @@ async fn compaction_stays_below_a_replay_cursor_and_delete_records_clears_it() {
     let planned = || {
         partition
             .cleaner()
-            .dirt(WaitFor::Nobody, 0)
-            .map(|dirt| dirt.to)
+            .dirty_range(WaitFor::Nobody, 0)
+            .map(|range| range.to)
     };
-    partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
-    assert_eq!(planned(), Some(DIRT.to));
+    partition
+        .cleaner()
+        .move_snapshot(DIRTY_RANGE.to)
+        .await
+        .unwrap();
+    assert_eq!(planned(), Some(DIRTY_RANGE.to));
 
     let cursor = partition.cursors().open(false);
     cursor.rewind();
     assert_eq!(planned(), None);
-    cursor.advance(DIRT.to - 1);
+    cursor.advance(DIRTY_RANGE.to - 1);
     assert_eq!(planned(), Some(3));
 
     // A run that was planned before the replay began.
-    let registry = Arc::new(Registry::default());
+    let registry = Arc::new(PartitionRegistry::default());
     registry.insert(partition.clone());
-    let outcome = compact(&registry, &partition, DIRT, &watch::channel(SETTINGS).1, 0).await;
+    let outcome = compact(
+        &registry,
+        &partition,
+        DIRTY_RANGE,
+        &watch::channel(SETTINGS).1,
+        0,
+    )
+    .await;
     assert!(matches!(outcome, Err(RunError::Stopped)), "{outcome:?}");
 
     partition
@@ -92,7 +107,11 @@ async fn compaction_stays_below_a_replay_cursor_and_delete_records_clears_it() {
 #[tokio::test]
 async fn deleting_a_segment_during_compaction_stops_the_run_without_failing_it() {
     let (_dir, partition) = dirty_partition().await;
-    partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
+    partition
+        .cleaner()
+        .move_snapshot(DIRTY_RANGE.to)
+        .await
+        .unwrap();
     partition
         .delete_records(3, &Default::default())
         .await
@@ -106,12 +125,12 @@ async fn deleting_a_segment_during_compaction_stops_the_run_without_failing_it()
     };
     let outcome = partition
         .cleaner()
-        .compact(DIRT, SETTINGS, 0, &delete_files)
+        .compact(DIRTY_RANGE, SETTINGS, 0, &delete_files)
         .await;
     assert!(matches!(outcome, Err(RunError::Stopped)), "{outcome:?}");
     partition
         .cleaner()
-        .compact(DIRT, SETTINGS, 0, &|| true)
+        .compact(DIRTY_RANGE, SETTINGS, 0, &|| true)
         .await
         .unwrap();
     assert_eq!(read_all(&partition, 3, 1 << 20).await.0, [12, 1]);
@@ -124,7 +143,11 @@ async fn a_later_marker_is_not_taken_for_one_that_was_deleted_during_a_fetch() {
         .delete_records(3, &Default::default())
         .await
         .unwrap();
-    partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
+    partition
+        .cleaner()
+        .move_snapshot(DIRTY_RANGE.to)
+        .await
+        .unwrap();
     let lookup = partition
         .reader()
         .find_markers(&HashSet::from([7]), 2..7, usize::MAX)
@@ -145,13 +168,13 @@ async fn a_round_reports_what_holds_compaction_back() {
     let settings = settings.map(|(name, value)| (name.into(), value.into()));
     let config = TopicConfig::parse(&settings.into()).unwrap();
     partition.reconfigure(&config, &TopicDefaults::default());
-    let registry = Registry::default();
+    let registry = PartitionRegistry::default();
     registry.insert(partition.clone());
     let lasting_cause = async || {
         tokio::time::pause();
-        due(&registry, &mut HashMap::new(), 10);
+        due_partitions(&registry, &mut HashMap::new(), 10);
         tokio::time::advance(NORMAL_WAIT).await;
-        due(&registry, &mut HashMap::new(), 10);
+        due_partitions(&registry, &mut HashMap::new(), 10);
         tokio::time::resume();
         let mut reported = partition.replica.blockages.reported(Instant::now());
         reported.pop().map(|(_, blockage)| blockage.cause)

@@ -1,11 +1,11 @@
 //! Why a log is not compacted although its topic's settings ask for it.
 
-use super::plan::{self, Dirt, Limits, Rules};
+use super::plan::{self, CleanerLimits, CleanerRules, DirtyRange};
 use crate::partition::blockage::{Blockage, BlockageCause};
 use crate::partition::replica::LocalReplica;
 use logd_storage::SegmentInfo;
 
-const UNLIMITED: Limits = Limits {
+const UNLIMITED: CleanerLimits = CleanerLimits {
     offset: i64::MAX,
     index: u64::MAX,
 };
@@ -13,11 +13,11 @@ const UNLIMITED: Limits = Limits {
 /// `planned` is what may be compacted now.
 pub(super) fn diagnose(
     replica: &LocalReplica,
-    rules: &Rules,
-    planned: Option<Dirt>,
+    rules: &CleanerRules,
+    planned: Option<DirtyRange>,
     now_ms: i64,
 ) -> Option<Blockage> {
-    if let Some(due) = planned.filter(|dirt| dirt.due) {
+    if let Some(due) = planned.filter(|range| range.due) {
         let detail = format!("the cleaner has not finished {} dirty bytes", due.bytes);
         return Some(Blockage::wait(BlockageCause::Backlog, due.from, detail));
     }
@@ -30,8 +30,9 @@ pub(super) fn diagnose(
     for segment in backdated.iter_mut().filter(|s| future(s).is_some()) {
         segment.max_timestamp = 0;
     }
-    let wanted = plan::dirt(&backdated, &UNLIMITED, rules, now_ms).filter(|dirt| dirt.due)?;
-    let reached = planned.map_or(wanted.from, |dirt| dirt.to);
+    let unconstrained =
+        plan::dirty_range(&backdated, &UNLIMITED, rules, now_ms).filter(|range| range.due)?;
+    let reached = planned.map_or(unconstrained.from, |range| range.to);
     let next = segments.iter().find(|s| s.next_offset > reached)?;
     let progress = &replica.progress;
     let (open, cursor) = (progress.first_open(), progress.cursors.compaction_limit());

@@ -12,7 +12,7 @@
 //! more. The marker is kept until a horizon like a tombstone, because a reader may already have its
 //! records. This follows Kafka's `LogCleaner` and KIP-534.
 
-use super::keys::{KeyHash, KeyHashing, KeyMap};
+use super::keys::{KeyHash, KeyMap, StreamingKeyHash};
 use crate::partition::read::AbortedRanges;
 use bytes::Bytes;
 use logd_proto::record_batch::{
@@ -23,31 +23,31 @@ use std::collections::HashSet;
 
 /// Batches that are larger, compressed or decompressed, are streamed instead of held in memory,
 /// which is slower.
-const HELD_BYTES_MAX: usize = 4 << 20;
+const IN_MEMORY_BYTES_MAX: usize = 4 << 20;
 
 /// Markers are kept at least this long, because a reader looks them up a moment after it has read
 /// the records.
 const MARKER_MS_MIN: i64 = 60_000;
 
 /// The inputs that decide which records of a batch are kept.
-pub struct Judge<'a> {
+pub struct BatchFilter<'a> {
     /// The last offset of each key, among the records below `mapped_to`.
     pub keys: &'a KeyMap,
     pub mapped_to: i64,
     /// The base offsets of the batches that are needed to recognize producers' retries.
-    pub remembered: &'a HashSet<i64>,
+    pub producer_batches: &'a HashSet<i64>,
     pub aborted: &'a AbortedRanges,
     /// Tombstones with an earlier delete horizon are removed.
     pub now_ms: i64,
     /// The delete horizon for a tombstone that is seen for the first time.
     pub horizon_ms: i64,
     /// Polled while a large batch is read. If it returns false, the read fails.
-    pub wanted: &'a (dyn Fn() -> bool + Send + Sync),
+    pub should_continue: &'a (dyn Fn() -> bool + Send + Sync),
 }
 
 /// A batch after filtering.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Left {
+pub struct FilteredBatch {
     /// Empty if the whole batch is removed.
     pub bytes: Bytes,
     /// The timestamp of the newest record, or -1 if there is none.
@@ -58,18 +58,18 @@ pub struct Left {
 
 /// Whether consumers see the batch's records: it is neither a control batch nor part of an aborted
 /// transaction.
-pub fn counts(header: &BatchHeader, aborted: &AbortedRanges) -> bool {
-    let in_vain = || aborted.has(header.producer_id, header.base_offset);
-    !(header.attributes.is_control() || header.attributes.is_transactional() && in_vain())
+pub fn is_visible(header: &BatchHeader, aborted: &AbortedRanges) -> bool {
+    let is_aborted = || aborted.contains(header.producer_id, header.base_offset);
+    !(header.attributes.is_control() || header.attributes.is_transactional() && is_aborted())
 }
 
-impl Judge<'_> {
+impl BatchFilter<'_> {
     /// Filters a batch. `max_timestamp` is the batch's maximum timestamp, as far as it is known.
     ///
     /// # Errors
     /// If the batch cannot be read.
-    pub fn judge(&self, batch: &Bytes, max_timestamp: i64) -> Result<Left, RetainError> {
-        let untouched = |kept: i32| Left {
+    pub fn apply(&self, batch: &Bytes, max_timestamp: i64) -> Result<FilteredBatch, RetainError> {
+        let untouched = |kept: i32| FilteredBatch {
             bytes: batch.clone(),
             max_timestamp,
             kept: kept.max(0) as u64,
@@ -85,7 +85,7 @@ impl Judge<'_> {
         // The delete horizon is stored in place of the batch's base timestamp.
         let expired = header.attributes.has_delete_horizon() && header.base_timestamp < self.now_ms;
         if header.attributes.is_control() {
-            let left = match Marker::read(batch) {
+            let filtered = match Marker::read(batch) {
                 Some(_) if expired => Bytes::new(),
                 Some(_) if !header.attributes.has_delete_horizon() => {
                     let horizon = self.now_ms.saturating_add(MARKER_MS_MIN);
@@ -93,13 +93,13 @@ impl Judge<'_> {
                 }
                 _ => batch.clone(),
             };
-            return Ok(Left {
-                bytes: left,
+            return Ok(FilteredBatch {
+                bytes: filtered,
                 ..untouched(0)
             });
         }
-        let left = match counts(&header, self.aborted) {
-            true => self.left_of(batch, expired)?,
+        let filtered = match is_visible(&header, self.aborted) {
+            true => self.retain_records(batch, expired)?,
             false => Retained {
                 batch: emptied(&header)?,
                 kept: 0,
@@ -107,40 +107,42 @@ impl Judge<'_> {
                 max_timestamp: -1,
             },
         };
-        let stays = left.kept > 0 || self.remembered.contains(&header.base_offset);
+        let stays = filtered.kept > 0 || self.producer_batches.contains(&header.base_offset);
         let bytes = match header.attributes.is_transactional() {
             _ if !stays => Bytes::new(),
-            true => without_transaction(&left.batch),
-            false => left.batch,
+            true => without_transaction(&filtered.batch),
+            false => filtered.batch,
         };
-        Ok(Left {
+        Ok(FilteredBatch {
             bytes,
-            max_timestamp: left.max_timestamp,
-            kept: left.kept.max(0) as u64,
-            removed: left.removed.max(0) as u64,
+            max_timestamp: filtered.max_timestamp,
+            kept: filtered.kept.max(0) as u64,
+            removed: filtered.removed.max(0) as u64,
         })
     }
 
-    fn left_of(&self, batch: &Bytes, expired: bool) -> Result<Retained, RetainError> {
+    fn retain_records(&self, batch: &Bytes, expired: bool) -> Result<Retained, RetainError> {
         let hasher = self.keys.hasher();
-        if batch.len() <= HELD_BYTES_MAX {
-            let left = retain(batch, HELD_BYTES_MAX, self.horizon_ms, &mut |record| {
+        if batch.len() <= IN_MEMORY_BYTES_MAX {
+            let filtered = retain(batch, IN_MEMORY_BYTES_MAX, self.horizon_ms, &mut |record| {
                 let key = record.key.map(|key| hasher.hash(key));
                 self.keeps(record.offset, key, expired && record.value.is_none())
             });
-            match left {
+            match filtered {
                 Err(RetainError::Records(RecordsError::Compression(
                     CompressionError::TooLarge { .. },
                 ))) => {}
-                left => return left,
+                filtered => return filtered,
             }
         }
-        let mut sieve = KeySieve {
-            judge: self,
+        let mut sieve = StreamingFilter {
+            filter: self,
             key: hasher.begin(),
             expired,
         };
-        sift(batch, self.horizon_ms, &mut sieve, &|_| (self.wanted)())
+        sift(batch, self.horizon_ms, &mut sieve, &|_| {
+            (self.should_continue)()
+        })
     }
 
     fn keeps(&self, offset: i64, key: Option<KeyHash>, expired_tombstone: bool) -> bool {
@@ -150,23 +152,23 @@ impl Judge<'_> {
 }
 
 /// Filters the records of a streamed batch, whose keys arrive in pieces.
-struct KeySieve<'a> {
-    judge: &'a Judge<'a>,
-    key: KeyHashing,
+struct StreamingFilter<'a> {
+    filter: &'a BatchFilter<'a>,
+    key: StreamingKeyHash,
     expired: bool,
 }
 
-impl Sieve for KeySieve<'_> {
+impl Sieve for StreamingFilter<'_> {
     fn key(&mut self, piece: &[u8]) {
         self.key.add(piece);
     }
 
     fn keeps(&mut self, record: &Passed) -> bool {
-        let next = self.judge.keys.hasher().begin();
+        let next = self.filter.keys.hasher().begin();
         let key = std::mem::replace(&mut self.key, next).hash();
         let key = record.has_key.then_some(key);
-        let buried = self.expired && !record.has_value;
-        self.judge.keeps(record.offset, key, buried)
+        let expired_tombstone = self.expired && !record.has_value;
+        self.filter.keeps(record.offset, key, expired_tombstone)
     }
 }
 
@@ -204,7 +206,7 @@ mod tests {
     struct Case {
         keys: KeyMap,
         mapped_to: i64,
-        remembered: HashSet<i64>,
+        producer_batches: HashSet<i64>,
         aborted: AbortedRanges,
         now_ms: i64,
     }
@@ -213,24 +215,24 @@ mod tests {
         Case {
             keys: keys(of),
             mapped_to: 100,
-            remembered: HashSet::new(),
+            producer_batches: HashSet::new(),
             aborted: AbortedRanges::default(),
             now_ms: 0,
         }
     }
 
     impl Case {
-        fn left(&self, batch: &Bytes) -> Left {
-            let judge = Judge {
+        fn filtered(&self, batch: &Bytes) -> FilteredBatch {
+            let filter = BatchFilter {
                 keys: &self.keys,
                 mapped_to: self.mapped_to,
-                remembered: &self.remembered,
+                producer_batches: &self.producer_batches,
                 aborted: &self.aborted,
                 now_ms: self.now_ms,
                 horizon_ms: HORIZON,
-                wanted: &|| true,
+                should_continue: &|| true,
             };
-            judge.judge(batch, 107).unwrap()
+            filter.apply(batch, 107).unwrap()
         }
     }
 
@@ -242,13 +244,16 @@ mod tests {
             (Some("c"), Some("3")),
             (None, Some("4")),
         ];
-        let left = case(&[("a", 50), ("b", 11)]).left(&batch(BatchBuilder::new(), &given));
+        let filtered = case(&[("a", 50), ("b", 11)]).filtered(&batch(BatchBuilder::new(), &given));
         assert_eq!(
-            offsets(&left.bytes),
+            offsets(&filtered.bytes),
             [11, 12],
             "b is the last one, c is not in the map"
         );
-        assert_eq!((left.kept, left.removed, left.max_timestamp), (2, 2, 102));
+        assert_eq!(
+            (filtered.kept, filtered.removed, filtered.max_timestamp),
+            (2, 2, 102)
+        );
     }
 
     #[test]
@@ -259,34 +264,34 @@ mod tests {
         );
         let mut case = case(&[("a", 50)]);
         case.mapped_to = 11;
-        assert_eq!(offsets(&case.left(&given).bytes), [11]);
+        assert_eq!(offsets(&case.filtered(&given).bytes), [11]);
         case.mapped_to = 10;
-        assert_eq!(case.left(&given).bytes, given);
+        assert_eq!(case.filtered(&given).bytes, given);
     }
 
     #[test]
-    fn trap_29_the_last_tombstone_of_a_key_stays_until_the_time_that_was_set_for_it() {
+    fn the_last_tombstone_of_a_key_stays_until_its_delete_horizon() {
         let given = batch(
             BatchBuilder::new(),
             &[(Some("a"), None), (Some("b"), Some("2"))],
         );
         let mut case = case(&[("a", 10)]);
-        let first = case.left(&given);
+        let first = case.filtered(&given);
         assert_eq!(offsets(&first.bytes), [10, 11]);
         let header = BatchHeader::parse(&first.bytes).unwrap();
         assert!(header.attributes.has_delete_horizon());
         assert_eq!(header.base_timestamp, HORIZON);
         case.now_ms = HORIZON;
         assert_eq!(
-            case.left(&first.bytes).bytes,
+            case.filtered(&first.bytes).bytes,
             first.bytes,
             "the time is set only once"
         );
         case.now_ms = HORIZON + 1;
-        let later = case.left(&first.bytes);
+        let later = case.filtered(&first.bytes);
         assert_eq!(offsets(&later.bytes), [11], "its time is over");
         case.mapped_to = 10;
-        let unmapped = case.left(&first.bytes);
+        let unmapped = case.filtered(&first.bytes);
         assert_eq!(
             unmapped.bytes, first.bytes,
             "a later record of its key may come"
@@ -296,25 +301,25 @@ mod tests {
     #[test]
     fn a_later_tombstone_removes_what_came_before_it() {
         let given = [(Some("a"), Some("1")), (Some("a"), None)];
-        let left = case(&[("a", 11)]).left(&batch(BatchBuilder::new(), &given));
-        assert_eq!(offsets(&left.bytes), [11]);
+        let filtered = case(&[("a", 11)]).filtered(&batch(BatchBuilder::new(), &given));
+        assert_eq!(offsets(&filtered.bytes), [11]);
     }
 
     #[test]
-    fn a_batch_of_nothing_goes_unless_its_producer_may_ask_for_it() {
+    fn an_empty_batch_is_removed_unless_its_producer_may_retry_it() {
         let numbered = BatchBuilder::new().producer(9, 0, 40);
         let given = batch(numbered, &[(Some("a"), Some("1")), (Some("a"), Some("2"))]);
         let mut case = case(&[("a", 50)]);
-        assert_eq!(case.left(&given).bytes, Bytes::new());
-        case.remembered.insert(10);
-        let kept = case.left(&given);
+        assert_eq!(case.filtered(&given).bytes, Bytes::new());
+        case.producer_batches.insert(10);
+        let kept = case.filtered(&given);
         let header = BatchHeader::parse(&kept.bytes).unwrap();
         assert_eq!((header.record_count, header.last_sequence()), (0, 41));
         assert_eq!((kept.kept, kept.removed, kept.max_timestamp), (0, 2, -1));
-        assert_eq!(case.left(&kept.bytes).bytes, kept.bytes, "and again");
-        case.remembered.clear();
-        assert_eq!(case.left(&kept.bytes).bytes, Bytes::new());
-        assert_eq!(case.left(&Bytes::new()).bytes, Bytes::new());
+        assert_eq!(case.filtered(&kept.bytes).bytes, kept.bytes, "and again");
+        case.producer_batches.clear();
+        assert_eq!(case.filtered(&kept.bytes).bytes, Bytes::new());
+        assert_eq!(case.filtered(&Bytes::new()).bytes, Bytes::new());
     }
 
     #[test]
@@ -322,16 +327,16 @@ mod tests {
         let transactional = || BatchBuilder::new().producer(9, 0, 0).transactional();
         let given = [(Some("a"), Some("1")), (Some("b"), Some("2"))];
         let mut case = case(&[("a", 50)]);
-        let left = case.left(&batch(transactional(), &given));
-        assert_eq!(offsets(&left.bytes), [11]);
-        let header = BatchHeader::parse(&left.bytes).unwrap();
+        let filtered = case.filtered(&batch(transactional(), &given));
+        assert_eq!(offsets(&filtered.bytes), [11]);
+        let header = BatchHeader::parse(&filtered.bytes).unwrap();
         assert!(!header.attributes.is_transactional());
         case.aborted = AbortedRanges::of(9, (5, 20));
-        let left = case.left(&batch(transactional(), &given));
-        assert_eq!((left.bytes, left.removed), (Bytes::new(), 2));
-        case.remembered.insert(10);
-        let left = case.left(&batch(transactional(), &given));
-        let header = BatchHeader::parse(&left.bytes).unwrap();
+        let filtered = case.filtered(&batch(transactional(), &given));
+        assert_eq!((filtered.bytes, filtered.removed), (Bytes::new(), 2));
+        case.producer_batches.insert(10);
+        let filtered = case.filtered(&batch(transactional(), &given));
+        let header = BatchHeader::parse(&filtered.bytes).unwrap();
         assert_eq!((header.record_count, header.last_sequence()), (0, 1));
     }
 
@@ -342,17 +347,17 @@ mod tests {
             coordinator_epoch: 1,
         };
         let mut case = case(&[]);
-        let first = case.left(&marker.batch((9, 0), 5).unwrap()).bytes;
+        let first = case.filtered(&marker.batch((9, 0), 5).unwrap()).bytes;
         assert_eq!(
             (first.len(), Marker::read(&first)),
             (Marker::BYTES, Some(marker))
         );
         let horizon = HORIZON.max(MARKER_MS_MIN);
         case.now_ms = horizon;
-        assert_eq!(case.left(&first).bytes, first);
+        assert_eq!(case.filtered(&first).bytes, first);
         case.now_ms = horizon + 1;
-        assert_eq!(case.left(&first).bytes, Bytes::new());
+        assert_eq!(case.filtered(&first).bytes, Bytes::new());
         let other = batch(BatchBuilder::new().control(), &[(Some("a"), Some("1"))]);
-        assert_eq!(case.left(&other).bytes, other);
+        assert_eq!(case.filtered(&other).bytes, other);
     }
 }

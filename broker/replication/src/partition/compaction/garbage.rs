@@ -5,17 +5,17 @@
 //! has declared garbage.
 
 use super::run::{RunError, swap_durably};
-use super::{LogCleaner, Pace, WaitFor};
+use super::{LogCleaner, RateLimiter, WaitFor};
 use crate::partition::blockage::{Blockage, BlockageCause, StorageTask};
 use futures_util::future::BoxFuture;
 use logd_base::blocking::{run_blocking, run_blocking_future};
-use logd_storage::{BaseSegment, Kind, ReadError, RewriteError, Row, SegmentInfo};
+use logd_storage::{BaseSegment, IndexEntry, LogEntryKind, ReadError, RewriteError, SegmentInfo};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Index entries read at once.
-const ROWS_PER_READ: usize = 4096;
+const INDEX_ENTRIES_PER_READ: usize = 4096;
 
 /// Whether the batch with this leader epoch and base offset is garbage.
 pub type IsGarbage = Arc<dyn Fn(i32, i64) -> bool + Send + Sync>;
@@ -122,10 +122,10 @@ impl LogCleaner {
                 if let Some(end) = ends.max() {
                     cleaner.move_snapshot(end).await?;
                 }
-                let pace = Pace::new(bytes_per_second);
+                let limiter = RateLimiter::new(bytes_per_second);
                 for run in runs {
                     let run = &segments[run];
-                    cleaner.rewrite_without(run, &is_garbage, &pace).await?;
+                    cleaner.rewrite_without(run, &is_garbage, &limiter).await?;
                     on_freed(run.iter().map(|usage| usage.garbage).sum());
                 }
                 Ok::<(), RunError>(())
@@ -142,8 +142,11 @@ impl LogCleaner {
         blockages.observe(StorageTask::ObjectGc, blockage, Instant::now());
     }
 
-    fn holds_garbage(&self, row: &Row, is_garbage: &IsGarbage) -> bool {
-        is_garbage(self.replica.epoch_of(row.term), row.base_offset)
+    fn holds_garbage(&self, index_entry: &IndexEntry, is_garbage: &IsGarbage) -> bool {
+        is_garbage(
+            self.replica.epoch_of(index_entry.term),
+            index_entry.base_offset,
+        )
     }
 
     /// Blocks on the disk.
@@ -157,13 +160,19 @@ impl LogCleaner {
             let (mut from, to) = (info.base_offset, info.next_offset.min(committed));
             let mut garbage = 0;
             while from < to {
-                let rows = self.replica.log.rows(from, to, ROWS_PER_READ)?;
-                from = rows.last().map_or(to, Row::end_offset);
-                for row in &rows {
-                    if self.holds_garbage(row, is_garbage) {
-                        garbage += u64::from(row.length);
+                let index_entries =
+                    self.replica
+                        .log
+                        .index_entries(from, to, INDEX_ENTRIES_PER_READ)?;
+                from = index_entries.last().map_or(to, IndexEntry::end_offset);
+                for index_entry in &index_entries {
+                    if self.holds_garbage(index_entry, is_garbage) {
+                        garbage += u64::from(index_entry.length);
                     }
-                    survey.end = Some((self.replica.epoch_of(row.term), row.end_offset()));
+                    survey.end = Some((
+                        self.replica.epoch_of(index_entry.term),
+                        index_entry.end_offset(),
+                    ));
                 }
             }
             survey.segments.push(SegmentUsage { info, garbage });
@@ -196,7 +205,7 @@ impl LogCleaner {
         let mut all = members.voters.iter().chain(&members.learners);
         // A follower does not know what an absent member has, and may be the next leader.
         let replicated = match all.all(|disk| self.lease.reaches(*disk)) {
-            true => self.index_of_all(WaitFor::Live).max(purged),
+            true => self.replicated_index_for(WaitFor::Live).max(purged),
             false => purged,
         };
         let is_full = !self.replica.disk.space().accepting;
@@ -215,7 +224,7 @@ impl LogCleaner {
         &self,
         run: &[SegmentUsage],
         is_garbage: &IsGarbage,
-        pace: &Pace,
+        limiter: &RateLimiter,
     ) -> Result<(), RunError> {
         let base = self.replica.log.base_segments();
         let find = |usage: &SegmentUsage| {
@@ -230,12 +239,13 @@ impl LogCleaner {
         let mut rewriter = self.replica.log.rewriter(&group)?;
         for (segment, _) in group.iter().zip(run).filter(|(_, usage)| usage.live() > 0) {
             for entry in segment.entries()? {
-                let (row, batch) = entry?;
-                let keeps = row.kind == Kind::Data && !self.holds_garbage(&row, is_garbage);
+                let (index_entry, batch) = entry?;
+                let keeps = index_entry.kind == LogEntryKind::Data
+                    && !self.holds_garbage(&index_entry, is_garbage);
                 let copies = 1 + u64::from(keeps);
-                pace.take(copies * batch.len() as u64, &|| true).await;
+                limiter.acquire(copies * batch.len() as u64, &|| true).await;
                 if keeps {
-                    rewriter.push(&row, &batch, row.max_timestamp)?;
+                    rewriter.push(&index_entry, &batch, index_entry.max_timestamp)?;
                 }
             }
         }

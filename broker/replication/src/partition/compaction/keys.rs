@@ -18,7 +18,7 @@ const SLOTS_MIN: usize = 64;
 struct Slot {
     hash: [u64; 2],
     /// The offset plus one: zero is an empty slot.
-    offset_and_one: i64,
+    offset_plus_one: i64,
 }
 
 /// The secret seeds prevent clients from choosing keys that collide.
@@ -35,8 +35,8 @@ impl KeyHasher {
     }
 
     /// For a key that comes in pieces.
-    pub fn begin(&self) -> KeyHashing {
-        KeyHashing(self.0.map(|seed| {
+    pub fn begin(&self) -> StreamingKeyHash {
+        StreamingKeyHash(self.0.map(|seed| {
             let mut hasher = DefaultHasher::new();
             hasher.write_u64(seed);
             hasher
@@ -45,9 +45,9 @@ impl KeyHasher {
 }
 
 #[derive(Debug, Clone)]
-pub struct KeyHashing([DefaultHasher; 2]);
+pub struct StreamingKeyHash([DefaultHasher; 2]);
 
-impl KeyHashing {
+impl StreamingKeyHash {
     pub fn add(&mut self, piece: &[u8]) {
         self.0.iter_mut().for_each(|hasher| hasher.write(piece));
     }
@@ -59,7 +59,7 @@ impl KeyHashing {
 
 /// The map has no space for another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Full;
+pub struct KeyMapFull;
 
 #[derive(Debug)]
 pub struct KeyMap {
@@ -76,8 +76,8 @@ impl KeyMap {
 
     /// Sizes the table for `keys`, up to `bytes_max`.
     pub fn new(bytes_max: usize, keys: usize, hasher: KeyHasher) -> Self {
-        let wanted = keys.saturating_mul(4).div_ceil(FULL_QUARTERS);
-        let slots = wanted.clamp(SLOTS_MIN, (bytes_max / SLOT_BYTES).max(SLOTS_MIN));
+        let needed = keys.saturating_mul(4).div_ceil(FULL_QUARTERS);
+        let slots = needed.clamp(SLOTS_MIN, (bytes_max / SLOT_BYTES).max(SLOTS_MIN));
         Self {
             hasher,
             slots: vec![Slot::default(); slots],
@@ -90,12 +90,12 @@ impl KeyMap {
     }
 
     /// The slot that holds the key, or the empty slot where it belongs.
-    fn place(&self, hash: KeyHash) -> usize {
+    fn find_slot(&self, hash: KeyHash) -> usize {
         let slots = self.slots.len();
         let mut at = (hash[0] % slots as u64) as usize;
         // The loop terminates, because a quarter of the slots is empty.
         while let Some(slot) = self.slots.get(at)
-            && slot.offset_and_one != 0
+            && slot.offset_plus_one != 0
             && slot.hash != hash
         {
             at = (at + 1) % slots;
@@ -107,25 +107,25 @@ impl KeyMap {
     ///
     /// # Errors
     /// [`KeyMapFull`] if the key is new and does not fit.
-    pub fn put(&mut self, hash: KeyHash, offset: i64) -> Result<(), Full> {
-        let (at, full) = (self.place(hash), self.used >= self.capacity());
+    pub fn put(&mut self, hash: KeyHash, offset: i64) -> Result<(), KeyMapFull> {
+        let (at, full) = (self.find_slot(hash), self.used >= self.capacity());
         let Some(slot) = self.slots.get_mut(at) else {
-            return Err(Full);
+            return Err(KeyMapFull);
         };
-        if slot.offset_and_one == 0 {
+        if slot.offset_plus_one == 0 {
             if full {
-                return Err(Full);
+                return Err(KeyMapFull);
             }
             self.used += 1;
             slot.hash = hash;
         }
-        slot.offset_and_one = slot.offset_and_one.max(offset.saturating_add(1));
+        slot.offset_plus_one = slot.offset_plus_one.max(offset.saturating_add(1));
         Ok(())
     }
 
     pub fn get(&self, hash: KeyHash) -> Option<i64> {
-        let slot = self.slots.get(self.place(hash))?;
-        (slot.offset_and_one != 0).then(|| slot.offset_and_one - 1)
+        let slot = self.slots.get(self.find_slot(hash))?;
+        (slot.offset_plus_one != 0).then(|| slot.offset_plus_one - 1)
     }
 }
 
@@ -183,7 +183,7 @@ mod tests {
         }
 
         #[test]
-        fn it_is_what_a_map_of_keys_is(puts in prop::collection::vec((0u8..200, 0i64..1_000), 0..400)) {
+        fn it_behaves_like_a_hash_map(puts in prop::collection::vec((0u8..200, 0i64..1_000), 0..400)) {
             let (mut map, mut model) = (KeyMap::new(1 << 20, 400, HASHER), HashMap::new());
             for (key, offset) in puts {
                 prop_assert_eq!(map.put(HASHER.hash(&[key]), offset), Ok(()));

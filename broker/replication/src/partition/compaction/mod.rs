@@ -32,15 +32,15 @@ use super::lease::LeaderLease;
 use super::read::{AbortedRanges, LogReader};
 use super::replica::LocalReplica;
 use super::state::Clock;
-use super::{Partition, Registry};
+use super::{Partition, PartitionRegistry};
 use crate::metrics;
 use futures_util::future::BoxFuture;
 use keys::KeyHasher;
 use logd_base::blocking::run_blocking_future;
 use logd_proto::Uuid;
 use logd_storage::{ReadError, RewriteError};
-use plan::Dirt;
-use run::{Done, RunError, Task};
+use plan::DirtyRange;
+use run::{CompactionRun, CompactionStats, RunError};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,10 +50,10 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 /// A log that could not be compacted is tried again after this long: its damage may be repaired by then.
-const SET_ASIDE: Duration = Duration::from_secs(600);
+const RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// A live follower that still lacks these entries after this long is sent files.
-const WAIT_MAX: Duration = Duration::from_secs(3_600);
+const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// Memory for one aborted transaction, or for one producer, while a log is compacted.
 const ABORTED_BYTES: usize = 64;
@@ -67,7 +67,7 @@ const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// The interval between checks for logs that are due.
-    pub every: Duration,
+    pub interval: Duration,
     /// Memory for the keys of one log.
     pub map_bytes: usize,
     /// The limit on reads and writes together, or 0 for none.
@@ -78,24 +78,24 @@ pub struct Settings {
 
 /// Runs compaction rounds until it is dropped. If the settings change during a run, the run ends
 /// and keeps its progress, and the next one uses the new settings.
-pub fn keep(
-    registry: Arc<Registry>,
+pub fn run_periodically(
+    registry: Arc<PartitionRegistry>,
     mut settings: watch::Receiver<Settings>,
     clock: Clock,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut aside: HashMap<Key, Instant> = HashMap::new();
-        let mut waiting: HashMap<Key, Instant> = HashMap::new();
+        let mut retry_at: HashMap<PartitionKey, Instant> = HashMap::new();
+        let mut waiting: HashMap<PartitionKey, Instant> = HashMap::new();
         loop {
             wait_for_round(&mut settings).await;
             let now = Instant::now();
-            aside.retain(|_, until| *until > now);
-            for (partition, dirt) in due(&registry, &mut waiting, clock()) {
+            retry_at.retain(|_, until| *until > now);
+            for (partition, range) in due_partitions(&registry, &mut waiting, clock()) {
                 let key = key_of(&partition);
-                if aside.contains_key(&key) || !registry.holds(&partition) {
+                if retry_at.contains_key(&key) || !registry.holds(&partition) {
                     continue;
                 }
-                match compact(&registry, &partition, dirt, &settings, clock()).await {
+                match compact(&registry, &partition, range, &settings, clock()).await {
                     Ok(_) => observe(&partition, None),
                     Err(RunError::Stopped) => {}
                     // Deleted meanwhile.
@@ -105,7 +105,7 @@ pub fn keep(
                         warn!(topic = partition.topic(), partition = partition.index(), %error, "compaction put off");
                         let blockage = Blockage::new(BlockageCause::Error, error.to_string());
                         observe(&partition, Some(blockage));
-                        aside.insert(key, now + SET_ASIDE);
+                        retry_at.insert(key, now + RETRY_DELAY);
                     }
                 }
             }
@@ -119,9 +119,9 @@ fn observe(partition: &Partition, blockage: Option<Blockage>) {
 }
 
 async fn wait_for_round(settings: &mut watch::Receiver<Settings>) {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
-        let due = begun + settings.borrow_and_update().every;
+        let due = started + settings.borrow_and_update().interval;
         tokio::select! {
             biased;
             () = tokio::time::sleep_until(due) => return,
@@ -130,9 +130,9 @@ async fn wait_for_round(settings: &mut watch::Receiver<Settings>) {
     }
 }
 
-type Key = (Uuid, i32);
+type PartitionKey = (Uuid, i32);
 
-fn key_of(partition: &Partition) -> Key {
+fn key_of(partition: &Partition) -> PartitionKey {
     (partition.topic_id(), partition.index())
 }
 
@@ -146,65 +146,65 @@ enum WaitFor {
 
 /// The partitions that are due for compaction with their dirty ranges, the dirtiest first.
 /// `waiting` records since when each log has waited for a follower.
-fn due(
-    registry: &Registry,
-    waiting: &mut HashMap<Key, Instant>,
+fn due_partitions(
+    registry: &PartitionRegistry,
+    waiting: &mut HashMap<PartitionKey, Instant>,
     now_ms: i64,
-) -> Vec<(Arc<Partition>, Dirt)> {
+) -> Vec<(Arc<Partition>, DirtyRange)> {
     let all = registry.all();
-    let keys: HashSet<Key> = all.iter().map(|p| key_of(p)).collect();
+    let keys: HashSet<PartitionKey> = all.iter().map(|p| key_of(p)).collect();
     waiting.retain(|key, _| keys.contains(key));
     let mut plan = |cleaner: &LogCleaner, key| {
-        let own = cleaner.dirt(WaitFor::Nobody, now_ms)?;
+        let own = cleaner.dirty_range(WaitFor::Nobody, now_ms)?;
         if !own.due {
             waiting.remove(&key);
             return Some(own);
         }
-        let of_all = cleaner.dirt(WaitFor::Live, now_ms);
-        if of_all.is_some_and(|dirt| dirt.due) {
+        let replicated = cleaner.dirty_range(WaitFor::Live, now_ms);
+        if replicated.is_some_and(|range| range.due) {
             waiting.remove(&key);
-            return of_all;
+            return replicated;
         }
         let since = waiting.entry(key).or_insert_with(Instant::now);
-        let late = since.elapsed() > WAIT_MAX;
-        if late { Some(own) } else { of_all }
+        let late = since.elapsed() > FOLLOWER_WAIT_MAX;
+        if late { Some(own) } else { replicated }
     };
     let dirty = all.into_iter().filter_map(|partition| {
         let cleaner = partition.cleaner();
-        let dirt = plan(&cleaner, key_of(&partition));
-        let diagnose = |rules| diagnosis::diagnose(&cleaner.replica, &rules, dirt, now_ms);
+        let range = plan(&cleaner, key_of(&partition));
+        let diagnose = |rules| diagnosis::diagnose(&cleaner.replica, &rules, range, now_ms);
         observe(&partition, cleaner.rules().and_then(diagnose));
-        Some((partition, dirt?))
+        Some((partition, range?))
     });
     let mut dirty: Vec<_> = dirty.collect();
-    let ratios = dirty.iter().map(|(_, dirt)| dirt.ratio);
+    let ratios = dirty.iter().map(|(_, range)| range.ratio);
     metrics::set_dirty_ratio(ratios.fold(0.0, f64::max));
-    dirty.retain(|(_, dirt)| dirt.due);
+    dirty.retain(|(_, range)| range.due);
     dirty.sort_by(|(_, a), (_, b)| b.ratio.total_cmp(&a.ratio));
     dirty
 }
 
 async fn compact(
-    registry: &Arc<Registry>,
+    registry: &Arc<PartitionRegistry>,
     partition: &Arc<Partition>,
-    dirt: Dirt,
+    range: DirtyRange,
     settings: &watch::Receiver<Settings>,
     now_ms: i64,
-) -> Result<Done, RunError> {
+) -> Result<CompactionStats, RunError> {
     metrics::compaction_begun();
     let _busy = metrics::BusyGuard::new(metrics::Worker::Compaction);
-    partition.cleaner().move_snapshot(dirt.to).await?;
+    partition.cleaner().move_snapshot(range.to).await?;
     let (registry, partition, settings) = (registry.clone(), partition.clone(), settings.clone());
     let work = async move {
-        let begun_with = *settings.borrow();
-        let wanted = || {
+        let initial_settings = *settings.borrow();
+        let should_continue = || {
             // A replay may have begun since the run was planned.
-            let is_replayed = partition.cursors().compaction_limit() >= dirt.to;
-            is_replayed && *settings.borrow() == begun_with && registry.holds(&partition)
+            let is_replayed = partition.cursors().compaction_limit() >= range.to;
+            is_replayed && *settings.borrow() == initial_settings && registry.holds(&partition)
         };
         partition
             .cleaner()
-            .compact(dirt, begun_with, now_ms, &wanted)
+            .compact(range, initial_settings, now_ms, &should_continue)
             .await
     };
     let outcome = run_blocking_future(work).await;
@@ -221,9 +221,9 @@ pub struct LogCleaner {
 }
 
 impl LogCleaner {
-    fn rules(&self) -> Option<plan::Rules> {
+    fn rules(&self) -> Option<plan::CleanerRules> {
         let rules = self.replica.config().compaction_rules()?;
-        Some(plan::Rules {
+        Some(plan::CleanerRules {
             dirty_ratio_min: rules.dirty_ratio_min,
             lag_min_ms: rules.lag_min_ms,
             lag_max_ms: rules.lag_max_ms,
@@ -231,27 +231,27 @@ impl LogCleaner {
     }
 
     /// The range that can be compacted, if the topic is compacted.
-    fn dirt(&self, wait_for: WaitFor, now_ms: i64) -> Option<Dirt> {
+    fn dirty_range(&self, wait_for: WaitFor, now_ms: i64) -> Option<DirtyRange> {
         let rules = self.rules()?;
         // Records in the bucket would outlive their tombstones.
         if self.replica.progress.has_remote_tier() {
             return None;
         }
         let bounds = self.replica.log.bounds();
-        let limits = plan::Limits {
+        let limits = plan::CleanerLimits {
             // An open transaction may still be aborted.
             offset: (self.replica.offsets().last_stable)
                 .min(self.replica.progress.cursors.compaction_limit()),
             index: self
-                .index_of_all(wait_for)
+                .replicated_index_for(wait_for)
                 .max(bounds.purged.map_or(0, |p| p.index)),
         };
-        plan::dirt(&self.replica.log.segments(), &limits, &rules, now_ms)
+        plan::dirty_range(&self.replica.log.segments(), &limits, &rules, now_ms)
     }
 
     /// The last entry that is applied here and that every live member has. A dead one may have to
     /// copy files.
-    fn index_of_all(&self, wait_for: WaitFor) -> u64 {
+    fn replicated_index_for(&self, wait_for: WaitFor) -> u64 {
         let members = self.replica.raft.members();
         if wait_for == WaitFor::Nobody {
             return members.applied;
@@ -264,22 +264,22 @@ impl LogCleaner {
 
     /// The last entry that can leave the Raft log without forcing a snapshot on a live member.
     pub fn replicated_index(&self) -> u64 {
-        self.index_of_all(WaitFor::Live)
+        self.replicated_index_for(WaitFor::Live)
     }
 
     /// Moves the snapshot up to an offset that is the end of a segment, and waits until it is there.
     async fn move_snapshot(&self, upto: i64) -> Result<(), RunError> {
         self.replica.progress.clean_up_to(upto);
-        let settled = || {
+        let has_moved = || {
             let base = self.replica.log.base_segments();
             // Segments below the log start offset are deleted when they leave the Raft log, and never reach the base.
             base.last().is_some_and(|s| s.info().next_offset >= upto)
                 || self.replica.log.bounds().start_offset >= upto
         };
         let moves = async {
-            while !settled() {
-                let asked = self.replica.raft.compact().await;
-                asked.map_err(|e| RunError::Unsettled(e.to_string()))?;
+            while !has_moved() {
+                let requested = self.replica.raft.compact().await;
+                requested.map_err(|e| RunError::SnapshotNotMoved(e.to_string()))?;
                 tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
             Ok(())
@@ -288,9 +288,9 @@ impl LogCleaner {
         moved.unwrap_or_else(|_| {
             let why = format!(
                 "not within {SNAPSHOT_TIMEOUT:?}: {}",
-                self.replica.raft.cut()
+                self.replica.raft.describe_snapshot_progress()
             );
-            Err(RunError::Unsettled(why))
+            Err(RunError::SnapshotNotMoved(why))
         })
     }
 
@@ -298,25 +298,25 @@ impl LogCleaner {
     /// shortens the range to an earlier segment boundary. Returns the range's end too.
     async fn aborted_in(
         &self,
-        dirt: &Dirt,
+        range: &DirtyRange,
         map_bytes: usize,
     ) -> Result<(i64, AbortedRanges), RunError> {
         let segments = self.replica.log.segments();
-        let mut to = dirt.to;
+        let mut to = range.to;
         loop {
             let aborted = self
                 .reader
-                .aborted_between(dirt.from, to, map_bytes / ABORTED_BYTES);
+                .aborted_between(range.from, to, map_bytes / ABORTED_BYTES);
             let aborted = aborted.await;
             if let Some(aborted) = aborted.map_err(|e| RunError::Markers(e.to_string()))? {
                 return Ok((to, aborted));
             }
             let ends = segments.iter().map(|s| s.next_offset);
             let ends: Vec<i64> = ends
-                .filter(|end| (dirt.from + 1..to).contains(end))
+                .filter(|end| (range.from + 1..to).contains(end))
                 .collect();
             let half = ends.get(ends.len() / 2);
-            to = *half.ok_or(RunError::NoRoom(dirt.from))?;
+            to = *half.ok_or(RunError::KeyMapTooSmall(range.from))?;
         }
     }
 
@@ -325,23 +325,26 @@ impl LogCleaner {
     /// A run whose segments are deleted under it counts as stopped, not as failed: the next round plans it again.
     async fn compact(
         &self,
-        dirt: Dirt,
+        range: DirtyRange,
         settings: Settings,
         now_ms: i64,
-        wanted: Wanted<'_>,
-    ) -> Result<Done, RunError> {
+        should_continue: ShouldContinue<'_>,
+    ) -> Result<CompactionStats, RunError> {
         let start = self.replica.log.bounds().start_offset;
-        if start >= dirt.to {
-            return Ok(Done::default());
+        if start >= range.to {
+            return Ok(CompactionStats::default());
         }
-        let dirt = Dirt {
-            from: dirt.from.max(start),
-            ..dirt
+        let range = DirtyRange {
+            from: range.from.max(start),
+            ..range
         };
-        match self.compact_range(dirt, settings, now_ms, wanted).await {
+        match self
+            .compact_range(range, settings, now_ms, should_continue)
+            .await
+        {
             Err(RunError::Rewrite(RewriteError::Changed)) => Err(RunError::Stopped),
             Err(RunError::Read(ReadError::Moved { .. }) | RunError::Markers(_))
-                if self.replica.log.bounds().start_offset > start || !wanted() =>
+                if self.replica.log.bounds().start_offset > start || !should_continue() =>
             {
                 Err(RunError::Stopped)
             }
@@ -351,70 +354,75 @@ impl LogCleaner {
 
     async fn compact_range(
         &self,
-        dirt: Dirt,
+        range: DirtyRange,
         settings: Settings,
         now_ms: i64,
-        wanted: Wanted<'_>,
-    ) -> Result<Done, RunError> {
+        should_continue: ShouldContinue<'_>,
+    ) -> Result<CompactionStats, RunError> {
         let config = self.replica.config();
-        let begun = Instant::now();
-        let pace = Pace::new(settings.bytes_per_second);
-        let (to, aborted) = self.aborted_in(&dirt, settings.map_bytes).await?;
-        let pace = |bytes| -> BoxFuture<'_, bool> { Box::pin(pace.take(bytes, wanted)) };
-        let task = Task {
+        let started = Instant::now();
+        let pace = RateLimiter::new(settings.bytes_per_second);
+        let (to, aborted) = self.aborted_in(&range, settings.map_bytes).await?;
+        let pace =
+            |bytes| -> BoxFuture<'_, bool> { Box::pin(pace.acquire(bytes, should_continue)) };
+        let task = CompactionRun {
             log: &self.replica.log,
-            from: dirt.from,
+            from: range.from,
             to,
             segment_bytes: u64::from(config.log_options().segment_bytes),
             map_bytes: settings.map_bytes,
             hasher: KeyHasher(settings.hash_seeds),
             now_ms,
             horizon_ms: now_ms.saturating_add(config.delete_retention_ms()),
-            remembered: &|| self.replica.raft.with_owner(|r| r.producers().remembered()),
+            producer_batches: &|| {
+                self.replica
+                    .raft
+                    .with_state(|r| r.producers().remembered_offsets())
+            },
             aborted: &aborted,
             pace: &pace,
-            wanted,
+            should_continue,
         };
-        let mut done = Done::default();
-        let outcome = task.run(&mut done).await;
+        let mut stats = CompactionStats::default();
+        let outcome = task.run(&mut stats).await;
         metrics::compacted(metrics::Compacted {
-            bytes_read: done.bytes_read,
-            bytes_written: done.bytes_written,
-            kept: done.kept,
-            removed: done.removed,
+            bytes_read: stats.bytes_read,
+            bytes_written: stats.bytes_written,
+            kept: stats.kept,
+            removed: stats.removed,
         });
         info!(
             topic = self.replica.topic,
             partition = self.replica.index,
-            from = dirt.from,
+            from = range.from,
             to,
-            ?done,
-            took = ?begun.elapsed(),
+            done = ?stats,
+            took = ?started.elapsed(),
             whole = outcome.is_ok(),
             "compacted"
         );
-        outcome.map(|()| done)
+        outcome.map(|()| stats)
     }
 }
 
 /// Returns false when the work should stop.
-type Wanted<'a> = &'a (dyn Fn() -> bool + Send + Sync);
+type ShouldContinue<'a> = &'a (dyn Fn() -> bool + Send + Sync);
 
 /// The longest sleep between two checks of whether the work should stop.
-const NAP: Duration = Duration::from_millis(200);
+const SLEEP_MAX: Duration = Duration::from_millis(200);
 
 /// Limits the bytes per second of a rewrite by sleeping.
-struct Pace {
+struct RateLimiter {
     bytes_per_second: u64,
-    begun: Instant,
+    started: Instant,
     bytes: AtomicU64,
 }
 
-impl Pace {
+impl RateLimiter {
     fn new(bytes_per_second: u64) -> Self {
         Self {
             bytes_per_second,
-            begun: Instant::now(),
+            started: Instant::now(),
             bytes: AtomicU64::new(0),
         }
     }
@@ -429,15 +437,15 @@ impl Pace {
         }
     }
 
-    async fn take(&self, bytes: u64, wanted: Wanted<'_>) -> bool {
+    async fn acquire(&self, bytes: u64, should_continue: ShouldContinue<'_>) -> bool {
         let due = self.due_at(bytes);
         loop {
-            if !wanted() {
+            if !should_continue() {
                 return false;
             }
-            match due.checked_sub(self.begun.elapsed()) {
+            match due.checked_sub(self.started.elapsed()) {
                 None | Some(Duration::ZERO) => return true,
-                Some(left) => tokio::time::sleep(left.min(NAP)).await,
+                Some(left) => tokio::time::sleep(left.min(SLEEP_MAX)).await,
             }
         }
     }

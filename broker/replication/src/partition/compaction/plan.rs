@@ -11,7 +11,7 @@ use std::ops::Range;
 
 /// A topic's rules.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Rules {
+pub struct CleanerRules {
     /// Compaction is worth it if a larger part of a log than this is dirty; 1 means never.
     pub dirty_ratio_min: f64,
     /// Records younger than this stay as they are.
@@ -22,7 +22,7 @@ pub struct Rules {
 
 /// The dirty segments that may be compacted.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Dirt {
+pub struct DirtyRange {
     /// Where the first dirty segment begins.
     pub from: i64,
     /// Where the last one ends.
@@ -36,7 +36,7 @@ pub struct Dirt {
 
 /// How far compaction may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct CleanerLimits {
     /// Records below it are committed.
     pub offset: i64,
     /// Entries up to this index need not be sent to any replica.
@@ -44,7 +44,12 @@ pub struct Limits {
 }
 
 /// The range of a log that may be compacted now. `None` if nothing is dirty.
-pub fn dirt(segments: &[SegmentInfo], limits: &Limits, rules: &Rules, now_ms: i64) -> Option<Dirt> {
+pub fn dirty_range(
+    segments: &[SegmentInfo],
+    limits: &CleanerLimits,
+    rules: &CleanerRules,
+    now_ms: i64,
+) -> Option<DirtyRange> {
     let newest = segments
         .iter()
         .rposition(|s| s.next_offset > s.base_offset)?;
@@ -63,7 +68,7 @@ pub fn dirt(segments: &[SegmentInfo], limits: &Limits, rules: &Rules, now_ms: i6
     let cannot_wait = dirty.iter().any(|s| {
         s.first_timestamp >= 0 && now_ms.saturating_sub(s.first_timestamp) > rules.lag_max_ms
     });
-    Some(Dirt {
+    Some(DirtyRange {
         from: first.base_offset,
         to: last.next_offset,
         bytes,
@@ -74,7 +79,7 @@ pub fn dirt(segments: &[SegmentInfo], limits: &Limits, rules: &Rules, now_ms: i6
 
 /// A segment without timestamps has an unknown age, so it is not compacted if there is a minimum
 /// lag.
-fn may_change(segment: &SegmentInfo, rules: &Rules, now_ms: i64) -> bool {
+fn may_change(segment: &SegmentInfo, rules: &CleanerRules, now_ms: i64) -> bool {
     rules.lag_min_ms == 0
         || (segment.max_timestamp >= 0
             && now_ms.saturating_sub(segment.max_timestamp) >= rules.lag_min_ms)
@@ -105,7 +110,7 @@ mod tests {
     use super::*;
     use logd_storage::EntryId;
 
-    const RULES: Rules = Rules {
+    const RULES: CleanerRules = CleanerRules {
         dirty_ratio_min: 0.5,
         lag_min_ms: 0,
         lag_max_ms: i64::MAX,
@@ -127,8 +132,8 @@ mod tests {
         }
     }
 
-    fn limits(offset: i64) -> Limits {
-        Limits {
+    fn limits(offset: i64) -> CleanerLimits {
+        CleanerLimits {
             offset,
             index: u64::MAX,
         }
@@ -146,14 +151,14 @@ mod tests {
 
     #[test]
     fn what_is_dirty_begins_behind_the_last_clean_segment() {
-        let found = dirt(&three(), &limits(30), &RULES, 9_000).unwrap();
+        let found = dirty_range(&three(), &limits(30), &RULES, 9_000).unwrap();
         assert_eq!((found.from, found.to, found.bytes), (10, 30, 110));
         assert!((found.ratio - 110.0 / 210.0).abs() < 1e-9);
         assert!(found.due);
         let mut rules = RULES;
         rules.dirty_ratio_min = 1.0;
         let new = [&three()[1..3], &three()[3..]].concat();
-        let never = dirt(&new, &limits(30), &rules, 9_000).unwrap();
+        let never = dirty_range(&new, &limits(30), &rules, 9_000).unwrap();
         assert!(!never.due, "all of it is dirty, which is not more than all");
     }
 
@@ -161,46 +166,69 @@ mod tests {
     fn a_log_that_is_mostly_clean_can_wait_but_not_for_ever() {
         let mut rules = RULES;
         rules.dirty_ratio_min = 0.6;
-        assert!(!dirt(&three(), &limits(30), &rules, 9_000).unwrap().due);
+        assert!(
+            !dirty_range(&three(), &limits(30), &rules, 9_000)
+                .unwrap()
+                .due
+        );
         rules.lag_max_ms = 6_999;
         assert!(
-            dirt(&three(), &limits(30), &rules, 9_000).unwrap().due,
+            dirty_range(&three(), &limits(30), &rules, 9_000)
+                .unwrap()
+                .due,
             "the first dirty record is 7 s old"
         );
         rules.lag_max_ms = 7_000;
-        assert!(!dirt(&three(), &limits(30), &rules, 9_000).unwrap().due);
+        assert!(
+            !dirty_range(&three(), &limits(30), &rules, 9_000)
+                .unwrap()
+                .due
+        );
     }
 
     #[test]
     fn what_is_not_committed_or_too_young_is_left_alone() {
-        assert_eq!(dirt(&three(), &limits(29), &RULES, 9_000).unwrap().to, 20);
-        assert_eq!(dirt(&three(), &limits(19), &RULES, 9_000), None);
+        assert_eq!(
+            dirty_range(&three(), &limits(29), &RULES, 9_000)
+                .unwrap()
+                .to,
+            20
+        );
+        assert_eq!(dirty_range(&three(), &limits(19), &RULES, 9_000), None);
         let mut rules = RULES;
         rules.lag_min_ms = 6_000;
-        assert_eq!(dirt(&three(), &limits(30), &rules, 9_000).unwrap().to, 20);
+        assert_eq!(
+            dirty_range(&three(), &limits(30), &rules, 9_000)
+                .unwrap()
+                .to,
+            20
+        );
         let mut timeless = three();
         timeless[1].max_timestamp = -1;
         assert_eq!(
-            dirt(&timeless, &limits(30), &rules, i64::MAX),
+            dirty_range(&timeless, &limits(30), &rules, i64::MAX),
             None,
             "who knows"
         );
-        assert!(dirt(&timeless, &limits(30), &RULES, 9_000).is_some());
+        assert!(dirty_range(&timeless, &limits(30), &RULES, 9_000).is_some());
     }
 
     #[test]
     fn what_somebody_may_still_be_sent_waits() {
         let mut limits = limits(30);
         limits.index = 28;
-        assert_eq!(dirt(&three(), &limits, &RULES, 9_000).unwrap().to, 20);
+        assert_eq!(
+            dirty_range(&three(), &limits, &RULES, 9_000).unwrap().to,
+            20
+        );
         limits.index = 18;
-        assert_eq!(dirt(&three(), &limits, &RULES, 9_000), None);
+        assert_eq!(dirty_range(&three(), &limits, &RULES, 9_000), None);
     }
 
     #[test]
-    fn a_clean_log_has_no_dirt() {
-        assert_eq!(dirt(&three()[..2], &limits(30), &RULES, 9_000), None);
-        assert_eq!(dirt(&[], &limits(30), &RULES, 9_000), None);
+    fn a_clean_log_has_no_dirty_range() {
+        assert_eq!(dirty_range(&three()[..2], &limits(30), &RULES, 9_000), None);
+        assert_eq!(dirty_range(&[], &limits(30), &RULES, 9_000), None);
     }
 
     #[test]

@@ -5,20 +5,22 @@
 //! or fails keeps its progress, and the next one continues from there. A run blocks on the disk, so
 //! it needs a thread of its own.
 
-use super::filter::{Judge, Left, counts};
-use super::keys::{Full, KeyHasher, KeyMap};
+use super::filter::{BatchFilter, FilteredBatch, is_visible};
+use super::keys::{KeyHasher, KeyMap, KeyMapFull};
 use super::plan;
 use crate::partition::read::AbortedRanges;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::record_batch::{Part, RecordStream, RecordsError, RetainError};
-use logd_storage::{BaseSegment, Kind, Log, ReadError, RewriteError, Rewriter, Row, SegmentInfo};
+use logd_storage::{
+    BaseSegment, IndexEntry, Log, LogEntryKind, ReadError, RewriteError, Rewriter, SegmentInfo,
+};
 use std::collections::HashSet;
 use std::io;
 use std::time::Duration;
 
 /// How long a swap may take to become durable: a group commit, unless the disk is full.
-const SWAP_PATIENCE: Duration = Duration::from_secs(30);
+const SWAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
@@ -31,9 +33,9 @@ pub enum RunError {
     #[error("making a segment durable: {0}")]
     Swap(io::Error),
     #[error("nothing at offset {0} fits into the map of keys")]
-    NoRoom(i64),
+    KeyMapTooSmall(i64),
     #[error("the snapshot has not moved past the segments to compact: {0}")]
-    Unsettled(String),
+    SnapshotNotMoved(String),
     #[error("looking for the ends of transactions: {0}")]
     Markers(String),
     #[error("it was stopped")]
@@ -41,7 +43,7 @@ pub enum RunError {
 }
 
 /// The inputs of one compaction run.
-pub struct Task<'a> {
+pub struct CompactionRun<'a> {
     pub log: &'a Log,
     /// Where the dirty part begins and ends.
     pub from: i64,
@@ -52,19 +54,19 @@ pub struct Task<'a> {
     /// See [`BatchFilter`].
     pub now_ms: i64,
     pub horizon_ms: i64,
-    pub remembered: &'a (dyn Fn() -> HashSet<i64> + Send + Sync),
+    pub producer_batches: &'a (dyn Fn() -> HashSet<i64> + Send + Sync),
     pub aborted: &'a AbortedRanges,
     /// Called with a number of bytes before they are read or written. Waits for the rate limit, and
     /// returns false if the run must stop.
     pub pace: &'a (dyn Fn(u64) -> BoxFuture<'a, bool> + Send + Sync),
     /// Returns false if the run must stop. It does not wait, and is polled while a large batch is
     /// read.
-    pub wanted: &'a (dyn Fn() -> bool + Send + Sync),
+    pub should_continue: &'a (dyn Fn() -> bool + Send + Sync),
 }
 
 /// What a run did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Done {
+pub struct CompactionStats {
     pub bytes_read: u64,
     pub bytes_written: u64,
     pub kept: u64,
@@ -74,21 +76,21 @@ pub struct Done {
     pub passes: u64,
 }
 
-impl Task<'_> {
+impl CompactionRun<'_> {
     /// Runs to the end, or until it is stopped. `stats` counts the completed work either way.
     ///
     /// # Errors
     /// If the run is stopped, or a segment cannot be read or replaced.
-    pub async fn run(&self, done: &mut Done) -> Result<(), RunError> {
+    pub async fn run(&self, stats: &mut CompactionStats) -> Result<(), RunError> {
         let mut from = self.from;
         while from < self.to {
             let segments = self.segments();
-            let (keys, mapped_to) = self.map(&segments, from, done).await?;
+            let (keys, mapped_to) = self.map(&segments, from, stats).await?;
             if mapped_to <= from {
-                return Err(RunError::NoRoom(from));
+                return Err(RunError::KeyMapTooSmall(from));
             }
-            done.passes += 1;
-            self.rewrite_all(&segments, &keys, mapped_to, done).await?;
+            stats.passes += 1;
+            self.rewrite_all(&segments, &keys, mapped_to, stats).await?;
             from = mapped_to;
         }
         Ok(())
@@ -114,7 +116,7 @@ impl Task<'_> {
         &self,
         segments: &[BaseSegment],
         from: i64,
-        done: &mut Done,
+        stats: &mut CompactionStats,
     ) -> Result<(KeyMap, i64), RunError> {
         let dirty = || segments.iter().filter(|s| s.info().next_offset > from);
         let mut records = 0u64;
@@ -123,18 +125,18 @@ impl Task<'_> {
             let info = segment.info();
             records += info.next_offset.abs_diff(info.base_offset);
         }
-        let room = usize::try_from(records).unwrap_or(usize::MAX);
-        let mut keys = KeyMap::new(self.map_bytes, room, self.hasher);
+        let capacity = usize::try_from(records).unwrap_or(usize::MAX);
+        let mut keys = KeyMap::new(self.map_bytes, capacity, self.hasher);
         for segment in dirty() {
             for entry in segment.entries()? {
-                let (row, batch) = entry?;
-                if row.end_offset() <= from || batch.is_empty() {
+                let (index_entry, batch) = entry?;
+                if index_entry.end_offset() <= from || batch.is_empty() {
                     continue;
                 }
                 self.pace(batch.len() as u64).await?;
-                done.bytes_read += batch.len() as u64;
-                let full = take_keys(&mut keys, &batch, from, self.aborted, self.wanted);
-                match full.map_err(|e| self.broken(&row, e.into()))? {
+                stats.bytes_read += batch.len() as u64;
+                let full = map_keys(&mut keys, &batch, from, self.aborted, self.should_continue);
+                match full.map_err(|e| self.batch_error(&index_entry, e.into()))? {
                     None => {}
                     Some(at) => return Ok((keys, at)),
                 }
@@ -148,7 +150,7 @@ impl Task<'_> {
         segments: &[BaseSegment],
         keys: &KeyMap,
         mapped_to: i64,
-        done: &mut Done,
+        stats: &mut CompactionStats,
     ) -> Result<(), RunError> {
         let below: Vec<&BaseSegment> = segments
             .iter()
@@ -162,7 +164,7 @@ impl Task<'_> {
                 .iter()
                 .map(|s| (*s).clone())
                 .collect();
-            self.rewrite(&group, keys, mapped_to, done).await?;
+            self.rewrite(&group, keys, mapped_to, stats).await?;
         }
         Ok(())
     }
@@ -173,57 +175,57 @@ impl Task<'_> {
         group: &[BaseSegment],
         keys: &KeyMap,
         mapped_to: i64,
-        done: &mut Done,
+        stats: &mut CompactionStats,
     ) -> Result<(), RunError> {
-        let remembered = (self.remembered)();
-        let judge = Judge {
+        let producer_batches = (self.producer_batches)();
+        let filter = BatchFilter {
             keys,
             mapped_to,
-            remembered: &remembered,
+            producer_batches: &producer_batches,
             aborted: self.aborted,
             now_ms: self.now_ms,
             horizon_ms: self.horizon_ms,
-            wanted: self.wanted,
+            should_continue: self.should_continue,
         };
         let mut rewriter = self.log.rewriter(group)?;
         let mut changed = group.len() > 1;
         let (mut kept, mut removed) = (0, 0);
         for segment in group {
             for entry in segment.entries()? {
-                let (row, batch) = entry?;
+                let (index_entry, batch) = entry?;
                 self.pace(2 * batch.len() as u64).await?;
-                done.bytes_read += batch.len() as u64;
-                let left = left_of(&judge, &row, &batch);
-                let left = left.map_err(|e| self.broken(&row, e))?;
+                stats.bytes_read += batch.len() as u64;
+                let filtered = filter_entry(&filter, &index_entry, &batch);
+                let filtered = filtered.map_err(|e| self.batch_error(&index_entry, e))?;
                 // An empty entry is dropped too. It belongs to a control entry, or was left by an
                 // older version.
-                changed |= left.bytes != batch || left.bytes.is_empty();
-                kept += left.kept;
-                removed += left.removed;
-                if !left.bytes.is_empty() {
-                    rewriter.push(&row, &left.bytes, left.max_timestamp)?;
+                changed |= filtered.bytes != batch || filtered.bytes.is_empty();
+                kept += filtered.kept;
+                removed += filtered.removed;
+                if !filtered.bytes.is_empty() {
+                    rewriter.push(&index_entry, &filtered.bytes, filtered.max_timestamp)?;
                 }
             }
         }
         let last = group.last().map(BaseSegment::info);
         let clean = last.as_ref().is_some_and(|s| s.next_offset <= mapped_to);
         let same_mark = last.is_some_and(|s| s.clean == clean);
-        done.kept += kept;
+        stats.kept += kept;
         if !changed && same_mark {
             return Ok(());
         }
-        done.bytes_written += rewriter.bytes();
+        stats.bytes_written += rewriter.bytes();
         swap_durably(rewriter, clean).await?;
-        done.removed += removed;
-        done.segments += group.len() as u64;
+        stats.removed += removed;
+        stats.segments += group.len() as u64;
         Ok(())
     }
 
     /// A batch whose read was cut short by a stop is not damaged.
-    fn broken(&self, row: &Row, source: RetainError) -> RunError {
-        match (self.wanted)() {
+    fn batch_error(&self, index_entry: &IndexEntry, source: RetainError) -> RunError {
+        match (self.should_continue)() {
             true => RunError::Batch {
-                offset: row.base_offset,
+                offset: index_entry.base_offset,
                 source,
             },
             false => RunError::Stopped,
@@ -233,24 +235,28 @@ impl Task<'_> {
 
 /// Replaces the old segments with the rewritten one, and waits until that is durable.
 pub async fn swap_durably(rewriter: Rewriter, clean: bool) -> Result<(), RunError> {
-    let (durable, waits) = tokio::sync::oneshot::channel();
-    let tell = move |result| {
+    let (durable, receiver) = tokio::sync::oneshot::channel();
+    let on_durable = move |result| {
         // The caller may have timed out.
         let _ = durable.send(result);
     };
-    rewriter.swap(clean, Box::new(tell))?;
-    let patient = tokio::time::timeout(SWAP_PATIENCE, waits).await;
-    let told = patient.map_err(|_| io::ErrorKind::TimedOut.into());
-    let told = told.and_then(|told| told.map_err(io::Error::other));
-    told.and_then(|result| result).map_err(RunError::Swap)
+    rewriter.swap(clean, Box::new(on_durable))?;
+    let waited = tokio::time::timeout(SWAP_TIMEOUT, receiver).await;
+    let received = waited.map_err(|_| io::ErrorKind::TimedOut.into());
+    let received = received.and_then(|received| received.map_err(io::Error::other));
+    received.and_then(|result| result).map_err(RunError::Swap)
 }
 
-fn left_of(judge: &Judge<'_>, row: &Row, batch: &Bytes) -> Result<Left, RetainError> {
-    match row.kind {
-        Kind::Data => judge.judge(batch, row.max_timestamp),
-        Kind::Control(_) => Ok(Left {
+fn filter_entry(
+    filter: &BatchFilter<'_>,
+    index_entry: &IndexEntry,
+    batch: &Bytes,
+) -> Result<FilteredBatch, RetainError> {
+    match index_entry.kind {
+        LogEntryKind::Data => filter.apply(batch, index_entry.max_timestamp),
+        LogEntryKind::Control(_) => Ok(FilteredBatch {
             bytes: Bytes::new(),
-            max_timestamp: row.max_timestamp,
+            max_timestamp: index_entry.max_timestamp,
             kept: 0,
             removed: 0,
         }),
@@ -258,16 +264,16 @@ fn left_of(judge: &Judge<'_>, row: &Row, batch: &Bytes) -> Result<Left, RetainEr
 }
 
 /// Adds a batch's keys to the map. Returns the offset of the first record that does not fit.
-fn take_keys(
+fn map_keys(
     keys: &mut KeyMap,
     batch: &Bytes,
     from: i64,
     aborted: &AbortedRanges,
-    wanted: &dyn Fn() -> bool,
+    should_continue: &dyn Fn() -> bool,
 ) -> Result<Option<i64>, RecordsError> {
-    let wanted = |_| wanted();
-    let mut records = RecordStream::open(batch, &wanted)?;
-    if !counts(records.header(), aborted) {
+    let should_continue = |_| should_continue();
+    let mut records = RecordStream::open(batch, &should_continue)?;
+    if !is_visible(records.header(), aborted) {
         return Ok(None);
     }
     let hasher = keys.hasher();
@@ -283,7 +289,7 @@ fn take_keys(
         };
         if record.has_key
             && record.offset >= from
-            && keys.put(key.hash(), record.offset) == Err(Full)
+            && keys.put(key.hash(), record.offset) == Err(KeyMapFull)
         {
             return Ok(Some(record.offset));
         }

@@ -3,7 +3,7 @@
 //! own offset, and no record that was never written.
 
 use super::keys::KeyHasher;
-use super::run::{Done, RunError, Task};
+use super::run::{CompactionRun, CompactionStats, RunError};
 use crate::partition::read::AbortedRanges;
 use crate::test_support::disk_options;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use logd_proto::record_batch::{
     BatchBuilder, BatchHeader, Compression, Records, batches, patched_header,
 };
 use logd_storage::vfs::{Fault, SimFs, Vfs};
-use logd_storage::{Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions};
+use logd_storage::{Disk, DiskOptions, Entry, EntryId, Log, LogEntryKind, LogKey, LogOptions};
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -36,9 +36,9 @@ fn open(fs: &SimFs) -> Result<(Disk, Log), String> {
         ..disk_options()
     };
     // The maintenance thread of a disk that was dropped in the middle of its round releases the lock.
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     while matches!(shared.is_locked(Path::new("/data/LOCK")), Ok(true))
-        && begun.elapsed() < Duration::from_secs(60)
+        && started.elapsed() < Duration::from_secs(60)
     {
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -55,13 +55,13 @@ fn open(fs: &SimFs) -> Result<(Disk, Log), String> {
 
 /// The acknowledged records by offset, and the last batch of each producer.
 #[derive(Default)]
-struct Written {
+struct LogModel {
     records: BTreeMap<i64, Record>,
     /// First offsets of the last batch of each producer.
     last_batches: BTreeMap<i64, i64>,
 }
 
-impl Written {
+impl LogModel {
     fn last_of_each_key(&self) -> BTreeMap<&[u8], (i64, Option<&[u8]>)> {
         let records = self.records.iter();
         records
@@ -90,17 +90,18 @@ impl Written {
                 term: 1,
                 index: bounds.last.map_or(0, |last| last.index + 1),
             },
-            kind: Kind::Data,
+            kind: LogEntryKind::Data,
             base_offset: base,
             records: records.len() as u32,
             max_timestamp: base,
             head: Bytes::copy_from_slice(&head),
             body: batch.slice(head.len()..),
         };
-        let (tell, told) = std::sync::mpsc::channel();
-        let done = move |result: std::io::Result<()>| tell.send(result.is_ok()).unwrap_or_default();
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let done =
+            move |result: std::io::Result<()>| sender.send(result.is_ok()).unwrap_or_default();
         let taken = log.append(vec![entry], Box::new(done)).is_ok();
-        if taken && told.recv().unwrap_or(false) {
+        if taken && receiver.recv().unwrap_or(false) {
             for (offset, record) in (base..).zip(records) {
                 self.records.insert(offset, record.clone());
             }
@@ -110,14 +111,14 @@ impl Written {
         false
     }
 
-    fn compact(&self, log: &Log, map_bytes: usize) -> Result<Done, RunError> {
+    fn compact(&self, log: &Log, map_bytes: usize) -> Result<CompactionStats, RunError> {
         leave_raft_log(log);
         let segments: Vec<_> = log.base_segments().iter().map(|s| s.info()).collect();
         let from = segments.iter().find(|s| !s.clean).map(|s| s.base_offset);
         let (Some(from), Some(last)) = (from, segments.last()) else {
-            return Ok(Done::default());
+            return Ok(CompactionStats::default());
         };
-        let task = Task {
+        let task = CompactionRun {
             log,
             from,
             to: last.next_offset,
@@ -126,12 +127,12 @@ impl Written {
             hasher: KeyHasher([7, 8]),
             now_ms: 0,
             horizon_ms: 1_000_000,
-            remembered: &|| self.remembered(),
+            producer_batches: &|| self.remembered(),
             aborted: &AbortedRanges::default(),
             pace: &|_| Box::pin(std::future::ready(true)),
-            wanted: &|| true,
+            should_continue: &|| true,
         };
-        let mut done = Done::default();
+        let mut done = CompactionStats::default();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().build().unwrap();
         runtime.block_on(task.run(&mut done)).map(|()| done)
@@ -190,8 +191,8 @@ impl Written {
     fn check_entries(&self, log: &Log, when: &str) {
         let bounds = log.bounds();
         let last = bounds.last.unwrap();
-        let begins = log.entry_row(bounds.first_index);
-        let begins = begins.map_or(bounds.end_offset, |row| row.base_offset);
+        let begins = log.index_entry(bounds.first_index);
+        let begins = begins.map_or(bounds.end_offset, |index_entry| index_entry.base_offset);
         let (mut next, mut offset) = (bounds.first_index, begins);
         while next <= last.index {
             for entry in log.entries(next, last.index + 1, 1_000).unwrap() {
@@ -213,12 +214,12 @@ fn leave_raft_log(log: &Log) {
     let segments = log.segments();
     let newest = segments.iter().rposition(|s| s.next_offset > s.base_offset);
     let old = newest.and_then(|at| segments.get(at.checked_sub(1)?));
-    let (tell, told) = std::sync::mpsc::channel();
-    let done = move |result: std::io::Result<()>| tell.send(result).unwrap_or_default();
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let done = move |result: std::io::Result<()>| sender.send(result).unwrap_or_default();
     if let Some(old) = old
         && log.purge_to(old.last, Box::new(done)).is_ok()
     {
-        let _ = told.recv();
+        let _ = receiver.recv();
     }
 }
 
@@ -246,12 +247,12 @@ impl Rng {
 }
 
 /// Appends until the disk takes no more.
-fn fill(written: &mut Written, log: &Log, rng: &mut Rng, keys: u64, appends: usize) {
+fn fill(model: &mut LogModel, log: &Log, rng: &mut Rng, keys: u64, appends: usize) {
     for _ in 0..appends {
         let records = rng.records(keys);
         let codec = Compression::ALL[rng.below(5) as usize];
         let producer = rng.below(3) as i64;
-        if !written.append(log, producer, &records, codec) {
+        if !model.append(log, producer, &records, codec) {
             return;
         }
     }
@@ -266,75 +267,84 @@ fn settle(disk: &Disk) {
 fn of_each_key_the_last_record_stays_and_small_segments_become_few() {
     let fs = SimFs::new(1);
     let (disk, log) = open(&fs).unwrap();
-    let (mut written, mut rng) = (Written::default(), Rng(11));
-    fill(&mut written, &log, &mut rng, 6, 200);
+    let (mut model, mut rng) = (LogModel::default(), Rng(11));
+    fill(&mut model, &log, &mut rng, 6, 200);
     settle(&disk);
     let before = (log.segments().len(), log.size_bytes());
-    let done = written.compact(&log, 1 << 20).unwrap();
-    let left = written.check(&log, "compacted");
+    let done = model.compact(&log, 1 << 20).unwrap();
+    let left = model.check(&log, "compacted");
     assert!(done.removed > 300 && done.passes == 1, "{done:?}");
     let last_segment = log.segments().last().unwrap().base_offset;
-    let active = written.records.range(last_segment..).count();
+    let active = model.records.range(last_segment..).count();
     assert!(left <= 6 + active, "{left} records are left");
     assert!(log.size_bytes() < before.1 / 4);
-    let again = written.compact(&log, 1 << 20).unwrap();
-    assert_eq!(again, Done::default(), "a clean log is left alone");
-    fill(&mut written, &log, &mut rng, 6, 30);
+    let again = model.compact(&log, 1 << 20).unwrap();
+    assert_eq!(
+        again,
+        CompactionStats::default(),
+        "a clean log is left alone"
+    );
+    fill(&mut model, &log, &mut rng, 6, 30);
     settle(&disk);
-    let (of_now, of_then) = (log.segments().len(), before.0);
+    let (segments_now, segments_before) = (log.segments().len(), before.0);
     assert!(
-        of_now >= of_then,
+        segments_now >= segments_before,
         "compacted segments are smaller, but not fewer"
     );
-    written.compact(&log, 1 << 20).unwrap();
-    written.check(&log, "compacted again");
+    model.compact(&log, 1 << 20).unwrap();
+    model.check(&log, "compacted again");
     let fewer = log.segments().len();
-    assert!(fewer < of_then / 2, "{fewer} of {of_then} segments");
+    assert!(
+        fewer < segments_before / 2,
+        "{fewer} of {segments_before} segments"
+    );
 }
 
 #[test]
 fn more_keys_than_fit_take_several_passes_and_come_to_the_same() {
     let fs = SimFs::new(2);
     let (disk, log) = open(&fs).unwrap();
-    let (mut written, mut rng) = (Written::default(), Rng(12));
-    fill(&mut written, &log, &mut rng, 150, 400);
+    let (mut model, mut rng) = (LogModel::default(), Rng(12));
+    fill(&mut model, &log, &mut rng, 150, 400);
     settle(&disk);
-    let done = written.compact(&log, 0).unwrap();
+    let done = model.compact(&log, 0).unwrap();
     assert!(done.passes > 3, "{done:?}");
-    let left = written.check(&log, "compacted in passes");
+    let left = model.check(&log, "compacted in passes");
     let last_segment = log.segments().last().unwrap().base_offset;
-    let active = written.records.range(last_segment..).count();
+    let active = model.records.range(last_segment..).count();
     assert!(left <= 150 + active, "{left} records are left");
 }
 
 #[test]
-fn whoever_reads_while_a_segment_is_replaced_reads_on() {
+fn reads_continue_while_segments_are_replaced() {
     let fs = SimFs::new(3);
     let (disk, log) = open(&fs).unwrap();
-    let (mut written, mut rng) = (Written::default(), Rng(13));
+    let (mut model, mut rng) = (LogModel::default(), Rng(13));
     let over = AtomicU64::new(0);
-    fill(&mut written, &log, &mut rng, 40, 150);
+    fill(&mut model, &log, &mut rng, 40, 150);
     settle(&disk);
-    let written = &written;
+    let model = &model;
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
                 while over.load(Ordering::Acquire) == 0 {
-                    written.check(&log, "while it is compacted");
+                    model.check(&log, "while it is compacted");
                 }
             });
         }
         for _ in 0..20 {
-            let compacted = written.compact(&log, 0);
+            let compacted = model.compact(&log, 0);
             // From the start again, as a log that nobody has compacted.
             for segment in log.base_segments() {
                 let mut rewriter = log.rewriter(std::slice::from_ref(&segment)).unwrap();
                 for entry in segment.entries().unwrap() {
-                    let (row, bytes) = entry.unwrap();
+                    let (index_entry, bytes) = entry.unwrap();
                     if bytes.is_empty() {
                         continue;
                     }
-                    rewriter.push(&row, &bytes, row.max_timestamp).unwrap();
+                    rewriter
+                        .push(&index_entry, &bytes, index_entry.max_timestamp)
+                        .unwrap();
                 }
                 rewriter.swap(false, Box::new(|_| {})).unwrap();
             }
@@ -351,10 +361,10 @@ fn power_may_go_at_any_step_of_a_compaction() {
     let mut finished = false;
     for n in 1..2_000 {
         let fs = SimFs::new(n);
-        let (mut written, mut rng) = (Written::default(), Rng(14));
+        let (mut model, mut rng) = (LogModel::default(), Rng(14));
         {
             let (disk, log) = open(&fs).unwrap();
-            fill(&mut written, &log, &mut rng, 60, 90);
+            fill(&mut model, &log, &mut rng, 60, 90);
             // With and without a checkpoint that knows the old segments.
             if n % 2 == 0 {
                 settle(&disk);
@@ -364,20 +374,20 @@ fn power_may_go_at_any_step_of_a_compaction() {
                 }
             }
             fs.inject(Fault::PowerAfter(n));
-            let compacted = written.compact(&log, 0);
+            let compacted = model.compact(&log, 0);
             let _ = disk.checkpoint();
             finished = compacted.is_ok() && disk.space().poisoned.is_none();
         }
         fs.reboot();
         let when = format!("power cut at {n}");
         let (disk, log) = open(&fs).unwrap_or_else(|e| panic!("{when}: {e}"));
-        written.check(&log, &when);
+        model.check(&log, &when);
         settle(&disk);
-        written.compact(&log, 1 << 20).unwrap();
-        written.check(&log, &format!("{when}, compacted after it"));
+        model.compact(&log, 1 << 20).unwrap();
+        model.check(&log, &format!("{when}, compacted after it"));
         drop((disk, log));
         let (_disk, log) = open(&fs).unwrap();
-        written.check(&log, &format!("{when}, opened again"));
+        model.check(&log, &format!("{when}, opened again"));
         if finished {
             break;
         }
@@ -386,35 +396,35 @@ fn power_may_go_at_any_step_of_a_compaction() {
 }
 
 #[test]
-fn random_lives_lose_no_key_and_raise_none() {
+fn random_restarts_neither_lose_nor_resurrect_keys() {
     for seed in 1..12 {
         let fs = SimFs::new(seed);
-        let (mut written, mut rng) = (Written::default(), Rng(seed * 77));
-        for life in 0..6 {
+        let (mut model, mut rng) = (LogModel::default(), Rng(seed * 77));
+        for restart in 0..6 {
             let (disk, log) = open(&fs).unwrap();
-            let when = format!("seed {seed}, life {life}");
-            if !written.records.is_empty() {
-                written.check(&log, &when);
+            let when = format!("seed {seed}, life {restart}");
+            if !model.records.is_empty() {
+                model.check(&log, &when);
             }
             // A write that was in flight at the power loss may have survived, although it was never
             // acknowledged.
             assert_eq!(
                 log.bounds().end_offset,
-                written.records.len() as i64,
+                model.records.len() as i64,
                 "{when}"
             );
             for _ in 0..3 {
-                fill(&mut written, &log, &mut rng, 30, 30);
+                fill(&mut model, &log, &mut rng, 30, 30);
                 settle(&disk);
-                written.compact(&log, 0).unwrap();
-                written.check(&log, &when);
+                model.compact(&log, 0).unwrap();
+                model.check(&log, &when);
                 if rng.below(3) == 0 {
                     settle(&disk);
                 }
             }
             if rng.below(2) == 0 {
                 fs.inject(Fault::PowerAfter(1 + rng.below(30)));
-                let _ = written.compact(&log, 1 << 20);
+                let _ = model.compact(&log, 1 << 20);
                 let _ = disk.checkpoint();
             }
             drop((disk, log));
@@ -427,8 +437,8 @@ fn random_lives_lose_no_key_and_raise_none() {
 fn a_damaged_segment_stops_the_run_and_nothing_else() {
     let fs = SimFs::new(5);
     let (disk, log) = open(&fs).unwrap();
-    let (mut written, mut rng) = (Written::default(), Rng(15));
-    fill(&mut written, &log, &mut rng, 6, 100);
+    let (mut model, mut rng) = (LogModel::default(), Rng(15));
+    fill(&mut model, &log, &mut rng, 6, 100);
     settle(&disk);
     drop((disk, log));
     let (disk, log) = open(&fs).unwrap();
@@ -437,7 +447,7 @@ fn a_damaged_segment_stops_the_run_and_nothing_else() {
         .into_iter()
         .find(|f| f.extension().is_some_and(|e| e == "log"));
     let path = first.unwrap();
-    let how = logd_storage::vfs::Open {
+    let how = logd_storage::vfs::OpenFlags {
         read: true,
         write: true,
         ..Default::default()
@@ -445,7 +455,7 @@ fn a_damaged_segment_stops_the_run_and_nothing_else() {
     let file = fs.open(&path, how).unwrap();
     file.write_all_at(&[std::io::IoSlice::new(&[0xff; 8])], 100)
         .unwrap();
-    let outcome = written.compact(&log, 1 << 20);
+    let outcome = model.compact(&log, 1 << 20);
     assert!(matches!(outcome, Err(RunError::Read(_))), "{outcome:?}");
     assert!(log.fenced().is_some(), "the log is marked as damaged");
     assert!(disk.space().poisoned.is_none());

@@ -1,9 +1,9 @@
 //! Compaction of a log with transactions in it: readers of committed data get the last committed record of each key.
 
 use super::super::transactions_tests::{
-    PLAIN, Step, Story, end, key_of, read_all, records, steps, write,
+    History, PLAIN, Step, end, key_of, read_all, records, steps, write,
 };
-use super::deletion_tests::{DIRT, SETTINGS};
+use super::deletion_tests::{DIRTY_RANGE, SETTINGS};
 use super::*;
 use crate::test_support::open;
 use logd_proto::record_batch::{BatchBuilder, batches};
@@ -16,11 +16,11 @@ const DAY_MS: i64 = 86_400_000;
 async fn compact(partition: &Arc<Partition>, now_ms: i64) {
     partition.replica.log.roll();
     let to = records(partition, PLAIN, -1, &[u32::MAX]).await;
-    let dirt = Dirt { to, ..DIRT };
+    let range = DirtyRange { to, ..DIRTY_RANGE };
     partition.cleaner().move_snapshot(to).await.unwrap();
     let done = partition
         .cleaner()
-        .compact(dirt, SETTINGS, now_ms, &|| true)
+        .compact(range, SETTINGS, now_ms, &|| true)
         .await;
     done.unwrap();
 }
@@ -28,32 +28,36 @@ async fn compact(partition: &Arc<Partition>, now_ms: i64) {
 /// The number of stored batches, and how many of them are markers.
 async fn batches_of(partition: &Partition) -> (usize, usize) {
     let end = partition.offsets().high_watermark;
-    let (slices, _) = partition.reader().slices(0, end, usize::MAX).await.unwrap();
+    let (slices, _) = partition
+        .reader()
+        .verified_slices(0, end, usize::MAX)
+        .await
+        .unwrap();
     let all = batches(slices.concat().into());
     let headers: Vec<_> = all.map(|batch| batch.unwrap().0).collect();
     let markers = headers.iter().filter(|h| h.attributes.is_control());
     (headers.len(), markers.count())
 }
 
-async fn follow(steps: Vec<Step>) {
+async fn check_steps(steps: Vec<Step>) {
     let (_dir, partition) = open().await;
-    let mut story = Story::default();
+    let mut history = History::default();
     for (n, step) in steps.into_iter().enumerate() {
         if n % 16 == 15 {
             partition.replica.log.roll();
         }
-        story.go_on(&partition, step).await;
+        history.apply(&partition, step).await;
     }
     for producer in 5..8 {
-        story
-            .go_on(&partition, Step::End(producer, producer != 6))
+        history
+            .apply(&partition, Step::End(producer, producer != 6))
             .await;
     }
-    let last = story.committed(0..i64::MAX).into_iter();
+    let last = history.committed(0..i64::MAX).into_iter();
     let last: BTreeMap<_, u32> = last.map(|number| (key_of(number), number)).collect();
     let mut expected: Vec<u32> = last.into_values().collect();
     expected.sort_by_key(|number| {
-        story
+        history
             .log
             .iter()
             .find(|(_, (n, _))| n == number)
@@ -77,12 +81,12 @@ proptest! {
     #[test]
     fn the_last_committed_record_of_each_key_stays(steps in steps()) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.unwrap().block_on(follow(steps));
+        runtime.unwrap().block_on(check_steps(steps));
     }
 }
 
 #[tokio::test]
-async fn trap_38_a_key_that_was_deleted_does_not_come_back_from_a_transaction() {
+async fn a_key_that_was_deleted_does_not_come_back_from_a_transaction() {
     let (_dir, partition) = open().await;
     records(&partition, 7, 0, &[4]).await;
     end(&partition, 7, true).await;
@@ -100,7 +104,7 @@ async fn trap_38_a_key_that_was_deleted_does_not_come_back_from_a_transaction() 
 }
 
 #[tokio::test]
-async fn trap_43_readers_come_to_the_end_of_a_compacted_log_that_ends_with_a_marker() {
+async fn readers_come_to_the_end_of_a_compacted_log_that_ends_with_a_marker() {
     let (_dir, partition) = open().await;
     records(&partition, 7, 0, &[1, 2]).await;
     end(&partition, 7, true).await;
@@ -125,15 +129,18 @@ async fn more_aborted_transactions_than_fit_into_memory_are_compacted_in_parts()
         end(&partition, 7, false).await;
     }
     let to = partition.offsets().high_watermark;
-    let dirt = Dirt { to, ..DIRT };
+    let range = DirtyRange { to, ..DIRTY_RANGE };
     let cleaner = partition.cleaner();
-    let room_for = |transactions| cleaner.aborted_in(&dirt, transactions * ABORTED_BYTES);
-    assert_eq!(room_for(41).await.unwrap().0, to);
-    let (part, aborted) = room_for(25).await.unwrap();
+    let aborted_within = |transactions| cleaner.aborted_in(&range, transactions * ABORTED_BYTES);
+    assert_eq!(aborted_within(41).await.unwrap().0, to);
+    let (part, aborted) = aborted_within(25).await.unwrap();
     assert!(
         (20..to).contains(&part) && part % 20 == 0,
         "some segments: {part}"
     );
-    assert!(aborted.has(7, part - 2));
-    assert!(matches!(room_for(5).await, Err(RunError::NoRoom(0))));
+    assert!(aborted.contains(7, part - 2));
+    assert!(matches!(
+        aborted_within(5).await,
+        Err(RunError::KeyMapTooSmall(0))
+    ));
 }

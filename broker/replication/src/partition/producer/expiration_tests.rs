@@ -3,12 +3,12 @@ use super::limits::ProducerLimits;
 use super::state::SequenceMatch;
 use super::*;
 use crate::partition::state::CommitProgress;
-use crate::partition::tests::{numbered, open_with_clock, produce};
+use crate::partition::tests::{idempotent_batch, open_with_clock, produce};
 use crate::partition::transactions_tests::records;
 use crate::partition::{MirrorPhase, Partition, PartitionState};
-use crate::raft::{Apply, Committed, ControlKind, EntryKind};
+use crate::raft::{CommittedEntry, ControlKind, EntryKind, StateMachine};
 use bytes::BytesMut;
-use logd_storage::{EntryId, Kind};
+use logd_storage::{EntryId, LogEntryKind};
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -47,18 +47,18 @@ fn new_replica(leader: &Partition, snapshot: Option<EntryId>) -> PartitionState 
         Arc::new(|| 0..i64::MAX),
     );
     if let Some(point) = snapshot {
-        let bytes = leader.raft().with_owner(|state| state.snapshot_at(point));
+        let bytes = leader.raft().with_state(|state| state.snapshot_at(point));
         state.restore(bytes, snapshot).unwrap();
     }
     let first = snapshot.map_or(log.bounds().first_index, |point| point.index + 1);
     for index in first..=log.bounds().last.unwrap().index {
         let entry = log.entries(index, index + 1, usize::MAX).unwrap().remove(0);
         let kind = match entry.kind {
-            Kind::Data => EntryKind::Data,
-            Kind::Control(..2) => continue,
-            Kind::Control(number) => EntryKind::Control(ControlKind::new(number)),
+            LogEntryKind::Data => EntryKind::Data,
+            LogEntryKind::Control(..2) => continue,
+            LogEntryKind::Control(number) => EntryKind::Control(ControlKind::new(number)),
         };
-        let entry = Committed {
+        let entry = CommittedEntry {
             term: entry.id.term,
             index,
             kind,
@@ -75,7 +75,7 @@ fn new_replica(leader: &Partition, snapshot: Option<EntryId>) -> PartitionState 
 
 fn open_transaction(producer_id: i64) -> TransactionStates {
     let mut transactions = TransactionStates::default();
-    transactions.wrote(producer_id, 0);
+    transactions.on_batch(producer_id, 0);
     transactions
 }
 
@@ -188,15 +188,15 @@ proptest! {
 async fn a_new_replica_knows_only_the_leaders_producers_whatever_their_timestamps() {
     let (_dir, leader, now) = open_with_clock().await;
     records(&leader, 7, 0, &[1]).await;
-    produce(&leader, numbered(8, 0)).await.unwrap();
+    produce(&leader, idempotent_batch(8, 0)).await.unwrap();
     now.store(1_000, Relaxed);
-    produce(&leader, numbered(9, 0)).await.unwrap();
+    produce(&leader, idempotent_batch(9, 0)).await.unwrap();
     leader.writer().expire_producers().await.unwrap();
     assert_eq!(ids(new_replica(&leader, None).producers()), [7, 9]);
     assert!(
         leader
             .raft()
-            .with_owner(PartitionState::expiration_command)
+            .with_state(PartitionState::expiration_command)
             .is_none()
     );
 }
@@ -204,10 +204,10 @@ async fn a_new_replica_knows_only_the_leaders_producers_whatever_their_timestamp
 #[tokio::test]
 async fn forgotten_producers_survive_replays_snapshots_and_checkpoints() {
     let (_dir, leader, now) = open_with_clock().await;
-    produce(&leader, numbered(8, 0)).await.unwrap();
+    produce(&leader, idempotent_batch(8, 0)).await.unwrap();
     let before = leader.replica.log.bounds().last;
     now.store(DAY_MS, Relaxed);
-    produce(&leader, numbered(9, 0)).await.unwrap();
+    produce(&leader, idempotent_batch(9, 0)).await.unwrap();
     leader.writer().expire_producers().await.unwrap();
     let after = leader.replica.log.bounds().last;
     for snapshot in [None, before, after] {
@@ -225,9 +225,9 @@ async fn forgotten_producers_survive_replays_snapshots_and_checkpoints() {
 #[tokio::test]
 async fn an_expiration_before_a_restart_is_still_logged() {
     let (_dir, leader, now) = open_with_clock().await;
-    produce(&leader, numbered(8, 0)).await.unwrap();
+    produce(&leader, idempotent_batch(8, 0)).await.unwrap();
     now.store(DAY_MS, Relaxed);
-    produce(&leader, numbered(9, 0)).await.unwrap();
+    produce(&leader, idempotent_batch(9, 0)).await.unwrap();
     let restarted = new_replica(&leader, leader.replica.log.bounds().last);
     assert_eq!(ids(restarted.producers()), [9]);
     assert_eq!(
@@ -241,7 +241,7 @@ async fn an_expired_producer_continues_at_any_sequence() {
     let (_dir, leader, now) = open_with_clock().await;
     for (offset, first) in (0..).zip([0, 0, 5]) {
         assert_eq!(
-            produce(&leader, numbered(9, first))
+            produce(&leader, idempotent_batch(9, first))
                 .await
                 .unwrap()
                 .base_offset,

@@ -4,7 +4,7 @@
 //! is [`SequenceMatch::Undecided`].
 
 use super::state::{BatchSequence, ProducerStates, SequenceMatch};
-use crate::raft::Refusal;
+use crate::raft::ProposalStatus;
 use std::collections::{HashMap, VecDeque};
 
 /// A producer's entries are pruned by its next batch. With this many producers, those of all are.
@@ -15,13 +15,13 @@ struct InFlightBatch {
     /// Batches commit in this order.
     number: u64,
     sequence: BatchSequence,
-    refusal: Refusal,
+    status: ProposalStatus,
 }
 
 impl InFlightBatch {
     /// The state alone cannot tell, because the producer may have expired since.
     fn is_committed(&self, committed: &ProducerStates) -> bool {
-        self.refusal.was_applied() || committed.contains(&self.sequence)
+        self.status.was_applied() || committed.contains(&self.sequence)
     }
 }
 
@@ -51,13 +51,13 @@ impl InFlightBatches {
     }
 
     /// Adds a proposed batch. `status` tells later whether Raft has rejected or applied it.
-    pub fn insert(&mut self, sequence: BatchSequence, refusal: Refusal) {
+    pub fn insert(&mut self, sequence: BatchSequence, status: ProposalStatus) {
         self.last_proposed += 1;
         let batches = self.by_id.entry(sequence.producer_id).or_default();
         batches.push_back(InFlightBatch {
             number: self.last_proposed,
             sequence,
-            refusal,
+            status,
         });
     }
 
@@ -76,7 +76,7 @@ impl InFlightBatches {
         }
         let batches = self.by_id.get_mut(&producer_id)?;
         batches.retain(|batch| {
-            let is_lost = batch.refusal.is_certain();
+            let is_lost = batch.status.was_rejected();
             self.lost.extend(is_lost.then_some(batch.sequence));
             !is_lost
         });
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_19_a_committed_batch_is_answered_with_its_first_offset() {
+    fn a_committed_batch_is_answered_with_its_first_offset() {
         let p = committed(&[(0, 0, 10), (0, 10, 5)]);
         let found = InFlightBatches::default().check(1, &p, &seq(0, 10, 5));
         assert!(
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_19_only_the_last_five_batches_are_remembered() {
+    fn only_the_last_five_batches_are_remembered() {
         let p = committed(&[
             (0, 0, 1),
             (0, 1, 1),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_19_a_new_epoch_begins_at_zero_and_fences_the_old() {
+    fn a_new_epoch_begins_at_zero_and_fences_the_old() {
         let p = committed(&[(1, 0, 4)]);
         let mut f = InFlightBatches::default();
         assert_eq!(
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_19_sequences_wrap_after_the_largest() {
+    fn sequences_wrap_after_the_largest() {
         let p = committed(&[(0, i32::MAX - 1, 2)]);
         assert_eq!(seq(0, i32::MAX, 2).last, 0);
         assert_eq!(
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_copy_is_told_from_a_gap_also_where_sequences_wrap() {
+    fn a_late_duplicate_differs_from_a_gap_even_where_sequences_wrap() {
         assert!(seq(0, 4, 1).is_before(5));
         assert!(!seq(0, 6, 1).is_before(5));
         assert!(seq(0, i32::MAX, 1).is_before(3));
@@ -231,7 +231,7 @@ mod tests {
         let (mut f, none) = (InFlightBatches::default(), ProducerStates::default());
         for first in 0..5 {
             assert_eq!(f.check(1, &none, &seq(0, first, 1)), SequenceMatch::Next);
-            f.insert(seq(0, first, 1), Refusal::default());
+            f.insert(seq(0, first, 1), ProposalStatus::default());
         }
         assert_eq!(
             f.check(1, &none, &seq(0, 9, 1)),
@@ -259,7 +259,7 @@ mod tests {
         let (mut f, none) = (InFlightBatches::default(), ProducerStates::default());
         for first in 0..8 {
             assert_eq!(f.check(1, &none, &seq(0, first, 1)), SequenceMatch::Next);
-            f.insert(seq(0, first, 1), Refusal::default());
+            f.insert(seq(0, first, 1), ProposalStatus::default());
         }
         let batches: Vec<_> = (0..8).map(|first| (0, first, 1)).collect();
         let applied = committed(&batches);
@@ -280,8 +280,8 @@ mod tests {
     fn a_committed_batch_of_an_expired_producer_is_not_waited_for() {
         let (mut f, mut p) = (InFlightBatches::default(), ProducerStates::default());
         let other = BatchSequence::new(P + 1, 0, 0, 1);
-        f.insert(seq(0, 0, 1), Refusal::default());
-        f.insert(other, Refusal::default());
+        f.insert(seq(0, 0, 1), ProposalStatus::default());
+        f.insert(other, ProposalStatus::default());
         p.record(seq(0, 0, 1), 0, 0, 0);
         p.record(other, 1, 0, 5_000);
         p.expire(5_000, 1_000, &TransactionStates::default());
@@ -295,7 +295,7 @@ mod tests {
         for id in 0..10 * SWEEP_AT as i64 {
             let s = BatchSequence::new(id, 0, 0, 1);
             assert_eq!(f.check(1, &p, &s), SequenceMatch::Next);
-            f.insert(s, Refusal::default());
+            f.insert(s, ProposalStatus::default());
             p.record(s, id, 0, 0);
         }
         assert!(f.by_id.len() <= SWEEP_AT, "{} kept", f.by_id.len());
@@ -305,17 +305,17 @@ mod tests {
     fn in_flight_batches_end_with_the_term() {
         let (mut f, none) = (InFlightBatches::default(), ProducerStates::default());
         assert_eq!(f.check(1, &none, &seq(0, 0, 1)), SequenceMatch::Next);
-        f.insert(seq(0, 0, 1), Refusal::default());
+        f.insert(seq(0, 0, 1), ProposalStatus::default());
         assert_eq!(f.check(2, &none, &seq(0, 0, 1)), SequenceMatch::Next);
     }
 
     #[test]
     fn a_rejected_proposal_is_not_waited_for_and_leaves_a_gap() {
         let (mut f, p) = (InFlightBatches::default(), committed(&[(0, 0, 1)]));
-        let refusal = Refusal::default();
-        f.insert(seq(0, 1, 1), refusal.clone());
+        let status = ProposalStatus::default();
+        f.insert(seq(0, 1, 1), status.clone());
         assert_eq!(f.check(0, &p, &seq(0, 1, 1)), SequenceMatch::Undecided);
-        refusal.set();
+        status.set_rejected();
         let gap = f.check(0, &p, &seq(0, 2, 1));
         assert_eq!(gap, SequenceMatch::Ahead { expected: 1 });
         assert_eq!(f.check(0, &p, &seq(0, 1, 1)), SequenceMatch::Next);
@@ -343,7 +343,7 @@ mod tests {
         p.expire(999, 1_000, &TransactionStates::default());
         assert_eq!(p.len(), 1);
         let mut open = TransactionStates::default();
-        open.wrote(P, 0);
+        open.on_batch(P, 0);
         p.expire(1_000, 1_000, &open);
         assert_eq!(p.len(), 1);
         p.expire(1_000, 1_000, &TransactionStates::default());
@@ -370,7 +370,7 @@ mod tests {
                 let s = seq(0, first, 1);
                 if f.check(1, &p, &s) == SequenceMatch::Next {
                     prop_assert_eq!(first, next);
-                    f.insert(s, Refusal::default());
+                    f.insert(s, ProposalStatus::default());
                     in_flight.push_back(s);
                 }
                 if commits && let Some(s) = in_flight.pop_front() {

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_37_a_repeated_end_is_welcome_and_ends_nothing_else() {
+    fn a_repeated_marker_succeeds_and_ends_no_other_transaction() {
         let mut tracker = TransactionTracker::default();
         let decide = |marker, open, tracker: &TransactionTracker| {
             MarkerRequest::decide(&marker, open, OPEN, tracker)

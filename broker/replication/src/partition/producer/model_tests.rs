@@ -6,7 +6,7 @@
 
 use super::*;
 use crate::partition::AppendError;
-use crate::raft::{Refusal, Role};
+use crate::raft::{ProposalStatus, Role};
 use std::collections::{BTreeSet, HashMap};
 use tokio::time::Instant;
 
@@ -127,7 +127,8 @@ impl Leader {
         };
         match self.sequencer.check(&request, 1, committed, self.now) {
             SequenceCheck::Append => {
-                self.sequencer.on_proposed(sequence, Refusal::default());
+                self.sequencer
+                    .on_proposed(sequence, ProposalStatus::default());
                 self.producers.record(sequence, 0, 0, 0);
                 self.producers.retain_states(|_, producer| {
                     let surplus = producer.batches.len().saturating_sub(REMEMBERED);
@@ -214,9 +215,9 @@ struct World {
 }
 
 impl World {
-    fn with_status(&self, wanted: &[Status]) -> Vec<usize> {
+    fn with_status(&self, statuses: &[Status]) -> Vec<usize> {
         (0..BATCHES)
-            .filter(|n| wanted.contains(&self.status[*n]))
+            .filter(|n| statuses.contains(&self.status[*n]))
             .collect()
     }
 

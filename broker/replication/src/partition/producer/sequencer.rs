@@ -16,7 +16,7 @@ use super::state::{BatchSequence, ProducerStates, SequenceMatch};
 use super::transaction_tracker::{ANY_TRANSACTION, TransactionTracker};
 use super::transactions::TransactionStates;
 use crate::partition::append_error::{AppendError, VerificationError};
-use crate::raft::{DiskId, Refusal, Role};
+use crate::raft::{DiskId, ProposalStatus, Role};
 use logd_proto::record_batch::Marker;
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
@@ -220,7 +220,7 @@ impl ProducerSequencer {
         {
             return SequenceCheck::Reject(AppendError::TooManyProducers);
         }
-        if !batch.transactional && !committed.transactions.any() {
+        if !batch.transactional && !committed.transactions.has_had_transactions() {
             return SequenceCheck::Append;
         }
         self.transactions.set_term(term);
@@ -297,8 +297,8 @@ impl ProducerSequencer {
     }
 
     /// Returns whether a possibly forgotten producer resumes with this batch.
-    pub fn on_proposed(&mut self, batch: BatchSequence, refusal: Refusal) -> bool {
-        self.in_flight.insert(batch, refusal);
+    pub fn on_proposed(&mut self, batch: BatchSequence, status: ProposalStatus) -> bool {
+        self.in_flight.insert(batch, status);
         self.gaps.on_accepted(&batch)
     }
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::partition::AppendError;
-use crate::raft::{Refusal, Role};
+use crate::raft::{ProposalStatus, Role};
 use proptest::prelude::*;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,7 +15,7 @@ struct TestLeader {
     retry_behavior: RetryBehavior,
     term: u64,
     now: Instant,
-    proposed: VecDeque<(BatchSequence, Refusal)>,
+    proposed: VecDeque<(BatchSequence, ProposalStatus)>,
     deferred: Vec<SequenceRequest>,
     log: Vec<i32>,
 }
@@ -54,10 +54,9 @@ impl TestLeader {
             .check(&request, self.term, committed, self.now);
         match &check {
             SequenceCheck::Append => {
-                let refusal = Refusal::default();
-                self.sequencer
-                    .on_proposed(request.sequence, refusal.clone());
-                self.proposed.push_back((request.sequence, refusal));
+                let status = ProposalStatus::default();
+                self.sequencer.on_proposed(request.sequence, status.clone());
+                self.proposed.push_back((request.sequence, status));
             }
             SequenceCheck::Defer { ticket, .. } => {
                 request.ticket = Some(*ticket);
@@ -78,7 +77,7 @@ impl TestLeader {
             .on_rejected(BatchSource::Idempotent(batch), self.now);
     }
 
-    fn take_over(&mut self) {
+    fn win_election(&mut self) {
         self.term += 1;
         for leader in [2, 1] {
             let role = Role {
@@ -194,7 +193,7 @@ fn a_new_producers_batches_wait_for_a_first_one_that_this_leader_never_saw() {
 #[test]
 fn forgotten_producers_continue_at_once_under_a_steady_leader() {
     let mut leader = TestLeader::new();
-    leader.take_over();
+    leader.win_election();
     leader.now += Duration::from_secs(60);
     for producer_id in 0..1_500 {
         assert_eq!(leader.responses(producer_id, &[5, 6]), "ok ok");
@@ -209,7 +208,7 @@ fn a_forgotten_producers_batch_does_not_overtake_one_that_failed_here() {
 }
 
 #[test]
-fn a_failed_batch_that_found_no_room_in_the_table_is_not_overtaken() {
+fn a_failed_batch_that_did_not_fit_into_the_table_is_not_overtaken() {
     let mut leader = TestLeader::new();
     (0..1_024).for_each(|id| leader.reject(BatchSequence::new(id, 0, 4, 1)));
     leader.now += Duration::from_secs(59);
@@ -222,7 +221,7 @@ fn a_failed_batch_that_found_no_room_in_the_table_is_not_overtaken() {
 fn a_client_that_renumbers_is_not_refused_for_a_leader_change() {
     let mut leader = TestLeader::new();
     leader.retry_behavior = RetryBehavior::Renumbers;
-    leader.take_over();
+    leader.win_election();
     leader.reject(BatchSequence::new(8, 0, 4, 1));
     assert_eq!(leader.responses(9, &[5, 6, 8]), "ok ok 0");
     assert_eq!(leader.responses(8, &[5, 4, 5]), "0 ok ok");
@@ -248,7 +247,7 @@ fn a_client_that_keeps_its_epoch_may_begin_at_any_sequence() {
     let mut leader = TestLeader::new();
     leader.retry_behavior = RetryBehavior::KeepsEpoch;
     assert_eq!(leader.responses(TRACKED, &[1]), "ok");
-    leader.take_over();
+    leader.win_election();
     assert_eq!(leader.responses(TRACKED + 1, &[1, 1]), "3 ok");
 }
 
@@ -273,7 +272,7 @@ fn an_unknown_producer_continues_after_an_invalid_batch_with_one_retry() {
 #[test]
 fn forgotten_producers_continue_after_a_leader_change_when_they_retry() {
     let mut leader = TestLeader::new();
-    leader.take_over();
+    leader.win_election();
     leader.now += Duration::from_secs(3);
     let mut waiting = Vec::from_iter(0..1_500);
     for &producer_id in &waiting {
@@ -343,7 +342,7 @@ fn the_gap_after_an_invalid_batch_is_reported_at_once() {
 #[test]
 fn the_last_retriable_error_is_delayed_for_a_minute_after_a_leader_change() {
     let mut leader = TestLeader::new();
-    leader.take_over();
+    leader.win_election();
     for (n, delay) in [(0, 3), (1, 3), (2, 0)] {
         assert_eq!(
             leader.responses(TRACKED + n, &[5; 6]),
@@ -357,7 +356,7 @@ fn the_last_retriable_error_is_delayed_for_a_minute_after_a_leader_change() {
 #[test]
 fn the_wait_of_forgotten_producers_counts_from_the_election() {
     let mut leader = TestLeader::new();
-    leader.take_over();
+    leader.win_election();
     leader.now += Duration::from_secs(1);
     for (n, responses) in [(0, "2 ok"), (1, "0 ok"), (2, "0 ok")] {
         assert_eq!(leader.responses(n, &[5, 5]), responses);
@@ -379,7 +378,7 @@ fn the_waits_for_abandoned_batches_overlap() {
 #[test]
 fn retries_after_short_request_timeouts_do_not_shorten_the_delay() {
     let mut leader = TestLeader::new();
-    leader.take_over();
+    leader.win_election();
     for (producer_id, responses) in [(9, "3 ok"), (TRACKED, "3 gap")] {
         (0..20).for_each(|_| _ = leader.send(producer_id, 5));
         assert_eq!(leader.responses(producer_id, &[5, 5]), responses);
@@ -394,7 +393,7 @@ fn a_forgotten_producer_gets_time_to_resend_a_batch_that_failed_here() {
             leader.reject(BatchSequence::new(9, 0, failed, 1));
             assert_eq!(leader.responses(9, &[next, next]), "0 6");
         }
-        leader.take_over();
+        leader.win_election();
         assert_eq!(leader.responses(9, &[next; 3]), "0 6 ok");
     }
 }
@@ -428,7 +427,7 @@ proptest! {
             next = next.max(committed - 1);
             match step {
                 0 => next = next.min(committed),
-                1 => leader.proposed.drain(..).for_each(|(_, refusal)| refusal.set()),
+                1 => leader.proposed.drain(..).for_each(|(_, status)| status.set_rejected()),
                 2 => (leader.term, leader.proposed) = (leader.term + 1, VecDeque::new()),
                 3 if !leader.deferred.is_empty() => leader.cancel(0),
                 4 if next < committed + 5 => {

@@ -119,7 +119,7 @@ impl ProducerStates {
     }
 
     /// The base offsets of the batches that are kept to recognize retries.
-    pub fn remembered(&self) -> HashSet<i64> {
+    pub fn remembered_offsets(&self) -> HashSet<i64> {
         let batches = self.by_id.values().flat_map(|p| &p.batches);
         batches.map(|m| m.base_offset).collect()
     }

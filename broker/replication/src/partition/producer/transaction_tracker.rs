@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_copies_are_told_from_what_is_open_now() {
+    fn delayed_markers_are_distinguished_from_the_open_transaction() {
         let (mut tracker, now) = (TransactionTracker::default(), Instant::now());
         tracker.set_term(3);
         tracker.began(7, 10);

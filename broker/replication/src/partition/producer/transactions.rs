@@ -32,30 +32,30 @@ pub struct TransactionStates {
     open: BTreeSet<i64>,
     /// Whether the partition has ever had a transaction. Its records can outlive the producer's
     /// state.
-    any: bool,
+    has_had_transactions: bool,
     /// After a snapshot, the set of open transactions is complete only once the log is applied up
     /// to this offset: the snapshot omits those that ended before it. 0 if the set is complete.
-    counts_from: i64,
+    complete_from: i64,
 }
 
 impl TransactionStates {
     /// For a restored log, in which every transaction has ended.
-    pub fn restored(any: bool) -> Self {
+    pub fn restored(has_had_transactions: bool) -> Self {
         Self {
-            any,
+            has_had_transactions,
             ..Self::default()
         }
     }
 
     /// Whether the partition has ever had a transaction.
-    pub fn any(&self) -> bool {
-        self.any
+    pub fn has_had_transactions(&self) -> bool {
+        self.has_had_transactions
     }
 
     /// The first unstable offset, for a log that is applied up to `applied`. It is 0 while the set
     /// of open transactions is incomplete.
     pub fn first_open(&self, applied: i64) -> Option<i64> {
-        let is_behind = applied < self.counts_from;
+        let is_behind = applied < self.complete_from;
         let first = self.open.first().copied();
         if is_behind { Some(0) } else { first }
     }
@@ -78,8 +78,8 @@ impl TransactionStates {
     }
 
     /// Records a transactional batch. The first one opens the transaction.
-    pub fn wrote(&mut self, producer_id: i64, offset: i64) {
-        self.any = true;
+    pub fn on_batch(&mut self, producer_id: i64, offset: i64) {
+        self.has_had_transactions = true;
         let writer = self
             .by_producer
             .entry(producer_id)
@@ -94,8 +94,8 @@ impl TransactionStates {
 
     /// Records a marker. No transaction is open if the marker is a repeat, or the transaction wrote
     /// nothing to this partition.
-    pub fn ended(&mut self, producer_id: i64, coordinator_epoch: i32) {
-        self.any = true;
+    pub fn on_marker(&mut self, producer_id: i64, coordinator_epoch: i32) {
+        self.has_had_transactions = true;
         let writer = self
             .by_producer
             .entry(producer_id)
@@ -119,7 +119,7 @@ impl TransactionStates {
 
     /// Ends a producer's transaction, and keeps no coordinator epoch for its ID.
     pub fn end_and_forget(&mut self, producer_id: i64) {
-        self.ended(producer_id, -1);
+        self.on_marker(producer_id, -1);
         self.by_producer.remove(&producer_id);
         #[cfg(debug_assertions)]
         self.check_invariants(Some(producer_id));
@@ -127,15 +127,15 @@ impl TransactionStates {
 
     /// Treats the set of open transactions as complete, because the entries that a snapshot
     /// anticipated will not arrive any more.
-    pub fn count_from_now(&mut self) {
-        self.counts_from = 0;
+    pub fn mark_complete(&mut self) {
+        self.complete_from = 0;
     }
 
     /// The state for a snapshot whose entries from `end` up to `applied` will be applied again. It
     /// lacks the transactions that were open at `end` and have ended since.
     pub fn as_of(&self, end: i64, applied: i64) -> Self {
         let mut then = self.clone();
-        then.counts_from = then.counts_from.max(applied);
+        then.complete_from = then.complete_from.max(applied);
         for writer in then.by_producer.values_mut() {
             writer.first_offset = writer.first_offset.filter(|first| *first < end);
         }
@@ -155,7 +155,7 @@ impl TransactionStates {
 
     /// `counts from i64, count u32`, then per producer `id i64, first offset i64 (-1: none open), coordinator epoch i32`; big endian.
     pub fn encode(&self, out: &mut BytesMut) {
-        out.put_i64(self.counts_from);
+        out.put_i64(self.complete_from);
         out.put_u32(self.by_producer.len() as u32);
         for (id, writer) in &self.by_producer {
             out.put_i64(*id);
@@ -168,8 +168,8 @@ impl TransactionStates {
     /// `None` if the bytes end early, or a producer or a first offset occurs twice.
     pub fn decode(bytes: &mut Bytes) -> Option<Self> {
         let mut decoded = Self {
-            any: true,
-            counts_from: bytes.try_get_i64().ok()?,
+            has_had_transactions: true,
+            complete_from: bytes.try_get_i64().ok()?,
             ..Self::default()
         };
         for _ in 0..bytes.try_get_u32().ok()? {
@@ -193,7 +193,7 @@ impl TransactionStates {
     #[cfg(debug_assertions)]
     fn check_invariants(&self, changed: Option<i64>) {
         assert!(
-            self.any || self.by_producer.is_empty(),
+            self.has_had_transactions || self.by_producer.is_empty(),
             "a partition with transactional producers says that it has had transactions"
         );
         let holds_back = |id: i64, first: i64| {
@@ -233,8 +233,8 @@ mod tests {
                 let later = (0_i64..).zip(&events).filter(|(offset, _)| *offset >= from);
                 for (offset, (producer, kind)) in later {
                     match kind {
-                        0 => t.ended(*producer, offset as i32),
-                        _ => t.wrote(*producer, offset),
+                        0 => t.on_marker(*producer, offset as i32),
+                        _ => t.on_batch(*producer, offset),
                     }
                 }
             };
@@ -252,42 +252,42 @@ mod tests {
     #[test]
     fn readers_stop_at_the_first_one_that_is_open() {
         let mut t = TransactionStates::default();
-        t.wrote(7, 10);
-        t.wrote(8, 12);
-        t.wrote(7, 14);
+        t.on_batch(7, 10);
+        t.on_batch(8, 12);
+        t.on_batch(7, 14);
         assert_eq!(t.first_open(i64::MAX), Some(10));
-        t.ended(7, 3);
+        t.on_marker(7, 3);
         assert_eq!(
             (t.first_open(i64::MAX), t.of(7).coordinator_epoch),
             (Some(12), 3)
         );
-        t.wrote(7, 20);
-        t.ended(8, 3);
+        t.on_batch(7, 20);
+        t.on_marker(8, 3);
         assert_eq!(t.first_open(i64::MAX), Some(20));
-        t.ended(7, 4);
-        t.ended(7, 4);
+        t.on_marker(7, 4);
+        t.on_marker(7, 4);
         assert_eq!(t.first_open(i64::MAX), None);
     }
 
     #[test]
-    fn who_is_forgotten_keeps_an_open_transaction() {
+    fn a_forgotten_producer_keeps_its_open_transaction() {
         let mut t = TransactionStates::default();
-        t.wrote(7, 10);
-        t.wrote(8, 11);
-        t.ended(8, 0);
+        t.on_batch(7, 10);
+        t.on_batch(8, 11);
+        t.on_marker(8, 0);
         t.retain(|_| false);
         assert!(t.has_open(7) && t.first_open(i64::MAX) == Some(10));
-        t.ended(7, 0);
+        t.on_marker(7, 0);
         t.retain(|_| false);
-        assert!(t.by_producer.is_empty() && t.any());
+        assert!(t.by_producer.is_empty() && t.has_had_transactions());
     }
 
     #[test]
     fn a_snapshot_knows_nothing_of_what_began_after_it_and_survives_its_encoding() {
         let mut t = TransactionStates::default();
-        t.wrote(7, 10);
-        t.wrote(8, 20);
-        t.ended(9, 5);
+        t.on_batch(7, 10);
+        t.on_batch(8, 20);
+        t.on_marker(9, 5);
         let then = t.as_of(15, 30);
         assert_eq!(
             (then.first_open(29), then.first_open(30)),
@@ -328,9 +328,9 @@ mod tests {
     #[should_panic(expected = "an open transaction holds back")]
     fn a_transaction_that_readers_would_pass_is_detected() {
         let mut t = TransactionStates::default();
-        (0..100).for_each(|id| t.wrote(id, id));
+        (0..100).for_each(|id| t.on_batch(id, id));
         t.open.remove(&7);
-        t.wrote(7, 100);
+        t.on_batch(7, 100);
     }
 
     #[test]
@@ -338,25 +338,25 @@ mod tests {
     #[should_panic(expected = "begins one open transaction")]
     fn an_offset_that_would_block_readers_forever_is_detected() {
         let mut t = TransactionStates::default();
-        t.wrote(7, 10);
+        t.on_batch(7, 10);
         t.by_producer.clear();
-        t.ended(7, 0);
+        t.on_marker(7, 0);
     }
 
     #[test]
-    fn trap_41_transactions_that_are_over_take_no_room() {
+    fn completed_transactions_take_no_space() {
         let encoded = |transactions: &TransactionStates| {
             let mut bytes = BytesMut::new();
             transactions.encode(&mut bytes);
             bytes.len()
         };
         let mut transactions = TransactionStates::default();
-        transactions.wrote(7, 0);
-        transactions.ended(7, 1);
+        transactions.on_batch(7, 0);
+        transactions.on_marker(7, 1);
         let of_one = encoded(&transactions);
         for n in 1..10_000 {
-            transactions.wrote(7, 2 * n);
-            transactions.ended(7, 1);
+            transactions.on_batch(7, 2 * n);
+            transactions.on_marker(7, 1);
         }
         assert_eq!(encoded(&transactions), of_one);
     }

@@ -8,16 +8,17 @@
 //! stable offset. That offset alone is not enough, because a replica that starts from a snapshot
 //! may not know all open transactions yet.
 
-use super::marker_index::{LOOKUP_PRODUCERS_MAX, Lookup};
+use super::marker_index::{LOOKUP_PRODUCERS_MAX, MarkerLookup};
 use super::outcomes::{
-    AbortedRanges, KnownOutcomes, StableBatches, StoredMarker, TransactionalBatch, cut, parts,
+    AbortedRanges, KnownOutcomes, StableBatches, StoredMarker, TransactionalBatch,
+    transactional_batches, truncate_slices,
 };
 use super::{LogReader, ReadError};
 use bytes::Bytes;
 use logd_base::blocking::run_blocking;
 use logd_proto::fetch::AbortedTransaction;
 use logd_proto::record_batch::Marker;
-use logd_storage::Row;
+use logd_storage::IndexEntry;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
@@ -48,16 +49,16 @@ struct MarkerScan {
 }
 
 /// The offset ranges to read in order to see every batch that has the size of a marker.
-fn candidate_ranges(rows: &[Row]) -> Vec<Range<i64>> {
+fn candidate_ranges(index_entries: &[IndexEntry]) -> Vec<Range<i64>> {
     let (mut ranges, mut gap_bytes) = (Vec::<Range<i64>>::new(), 0);
-    for row in rows {
-        if row.length as usize != Marker::BYTES {
-            gap_bytes += row.length as usize;
+    for index_entry in index_entries {
+        if index_entry.length as usize != Marker::BYTES {
+            gap_bytes += index_entry.length as usize;
             continue;
         }
         match ranges.last_mut() {
-            Some(last) if gap_bytes <= READ_GAP_BYTES_MAX => last.end = row.end_offset(),
-            _ => ranges.push(row.base_offset..row.end_offset()),
+            Some(last) if gap_bytes <= READ_GAP_BYTES_MAX => last.end = index_entry.end_offset(),
+            _ => ranges.push(index_entry.base_offset..index_entry.end_offset()),
         }
         gap_bytes = 0;
     }
@@ -76,22 +77,22 @@ impl LogReader {
         if !self.replica.progress.has_transactions() {
             return Ok(StableBatches::all(slices, Vec::new()));
         }
-        let parts = parts(&slices)?;
+        let transactional = transactional_batches(&slices)?;
         // Iterate backwards, because a marker follows its transaction's records.
-        let mut ends = KnownOutcomes::default();
+        let mut seen_markers = KnownOutcomes::default();
         let outcome = |part: &TransactionalBatch| {
-            if let Some(commits) = part.ends {
-                ends.learn(part.producer_id, commits);
+            if let Some(commits) = part.marker_commits {
+                seen_markers.learn(part.producer_id, commits);
             }
-            ends.of(part.producer_id)
+            seen_markers.of(part.producer_id)
         };
-        let mut outcomes: Vec<Option<bool>> = parts.iter().rev().map(outcome).collect();
+        let mut outcomes: Vec<Option<bool>> = transactional.iter().rev().map(outcome).collect();
         outcomes.reverse();
 
         // A transaction that begins in the second half is left to the next fetch, which most likely contains its marker.
         let bytes: usize = slices.iter().map(Bytes::len).sum();
         let mut undecided = HashSet::new();
-        for (part, known) in parts.iter().zip(&outcomes) {
+        for (part, known) in transactional.iter().zip(&outcomes) {
             if part.position > bytes / 2 || undecided.len() == LOOKUP_PRODUCERS_MAX {
                 break;
             }
@@ -104,9 +105,9 @@ impl LogReader {
             .await?;
 
         let (mut aborted, mut named) = (Vec::new(), HashSet::new());
-        for (part, known) in parts.iter().zip(outcomes) {
+        for (part, known) in transactional.iter().zip(outcomes) {
             let id = part.producer_id;
-            if part.ends.is_some() {
+            if part.marker_commits.is_some() {
                 if !named.is_empty() {
                     named.remove(&id);
                 }
@@ -115,7 +116,7 @@ impl LogReader {
             match known.or_else(|| later.commits(id)) {
                 None => {
                     return Ok(StableBatches {
-                        slices: cut(slices, part.position),
+                        slices: truncate_slices(slices, part.position),
                         aborted,
                         more: !undecided.contains(&id),
                     });
@@ -136,7 +137,7 @@ impl LogReader {
         producers: &HashSet<i64>,
         offsets: Range<i64>,
         budget: usize,
-    ) -> Result<Lookup, ReadError> {
+    ) -> Result<MarkerLookup, ReadError> {
         let index = &self.marker_index;
         let mut lookup = index.lock().start(offsets.start, producers.iter().copied());
         let (mut spent, mut batches) = (0, SCAN_BATCHES_MIN);
@@ -183,19 +184,21 @@ impl LogReader {
         let limit = self
             .replica
             .raft
-            .with_owner(|_| self.replica.offsets().high_watermark);
+            .with_state(|_| self.replica.offsets().high_watermark);
         let (mut last, mut count): (HashMap<i64, i64>, usize) = (HashMap::new(), 0);
         // Beyond `to`, only each producer's first marker matters. These take little memory and are
         // not counted, because a shorter range would not reduce their number.
-        let mut over = HashSet::new();
-        let mut looked = from;
-        while looked < limit {
-            let found = self.scan_markers(looked..limit, SCAN_BATCHES_MAX).await?;
+        let mut seen_beyond = HashSet::new();
+        let mut scanned_to = from;
+        while scanned_to < limit {
+            let found = self
+                .scan_markers(scanned_to..limit, SCAN_BATCHES_MAX)
+                .await?;
             for end in found.markers {
                 let id = end.producer_id;
                 let before = match end.offset < to {
                     true => last.insert(id, end.offset),
-                    false if over.insert(id) => last.get(&id).copied(),
+                    false if seen_beyond.insert(id) => last.get(&id).copied(),
                     false => continue,
                 };
                 if !end.commits {
@@ -206,7 +209,7 @@ impl LogReader {
             if last.len() + count > max {
                 return Ok(None);
             }
-            looked = found.to;
+            scanned_to = found.to;
         }
         Ok(Some(aborted))
     }
@@ -215,29 +218,36 @@ impl LogReader {
     async fn scan_markers(
         &self,
         offsets: Range<i64>,
-        most: usize,
+        batches_max: usize,
     ) -> Result<MarkerScan, ReadError> {
         let log = self.replica.log.clone();
-        let rows = run_blocking(move || log.rows(offsets.start, offsets.end, most));
-        let rows = rows.await.map_err(|_| ReadError::Interrupted)??;
-        let to = match rows.last() {
-            Some(last) if rows.len() == most => last.end_offset(),
+        let index_entries =
+            run_blocking(move || log.index_entries(offsets.start, offsets.end, batches_max));
+        let index_entries = index_entries.await.map_err(|_| ReadError::Interrupted)??;
+        let to = match index_entries.last() {
+            Some(last) if index_entries.len() == batches_max => last.end_offset(),
             _ => offsets.end,
         };
         let (mut markers, mut reads) = (Vec::new(), 0);
-        for mut range in candidate_ranges(&rows) {
+        for mut range in candidate_ranges(&index_entries) {
             // A read ends early if its next segment leaves the Raft log meanwhile.
             while !range.is_empty() {
-                let (slices, next) = self.slices(range.start, range.end, usize::MAX).await?;
+                let (slices, next) = self
+                    .verified_slices(range.start, range.end, usize::MAX)
+                    .await?;
                 reads += 1;
-                let parts = parts(&slices)?;
-                markers.extend(parts.iter().filter_map(TransactionalBatch::end));
+                let transactional = transactional_batches(&slices)?;
+                markers.extend(
+                    transactional
+                        .iter()
+                        .filter_map(TransactionalBatch::as_marker),
+                );
                 if next > range.start {
                     range.start = next;
                 } else if self.is_gap(range.clone())? {
                     // Compaction has removed the rest.
                     break;
-                } else if reads > rows.len() + READ_RETRIES_MAX {
+                } else if reads > index_entries.len() + READ_RETRIES_MAX {
                     return Err(ReadError::MissingBatch { offset: next });
                 }
             }
@@ -245,7 +255,7 @@ impl LogReader {
         Ok(MarkerScan {
             markers,
             to,
-            batches: rows.len(),
+            batches: index_entries.len(),
             reads,
         })
     }

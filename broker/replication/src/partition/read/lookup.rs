@@ -7,7 +7,7 @@ use super::{CONSUMER_READS, LogReader, ReadError};
 use crate::partition::replica::LogOffsets;
 use bytes::Bytes;
 use logd_proto::record_batch::{CompressionError, RecordStream, RecordsError};
-use logd_storage::Row;
+use logd_storage::IndexEntry;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl LogReader {
             let Some((header, batch)) = batch.map_err(ReadError::Remote)? else {
                 return Ok(None);
             };
-            let search = Search {
+            let search = BatchSearch {
                 base_offset: header.base_offset,
                 query,
                 log_start: offsets.start,
@@ -94,14 +94,17 @@ impl LogReader {
         loop {
             let log = self.replica.log.clone();
             let scan = CONSUMER_READS.run(move || match query {
-                TimeQuery::At(ms) => log.try_row_at_time(ms, from),
-                TimeQuery::MaxTimestamp => log.try_row_max_time(from, offsets.high_watermark),
+                TimeQuery::At(ms) => log.try_entry_at_time(ms, from),
+                TimeQuery::MaxTimestamp => {
+                    log.try_entry_with_max_time(from, offsets.high_watermark)
+                }
             });
-            let row = scan.await.map_err(|_| ReadError::Interrupted)??;
-            let Some(row) = row.filter(|r| r.base_offset < offsets.high_watermark) else {
+            let index_entry = scan.await.map_err(|_| ReadError::Interrupted)??;
+            let Some(index_entry) = index_entry.filter(|r| r.base_offset < offsets.high_watermark)
+            else {
                 return Ok(best);
             };
-            let found = self.look_into(row, query, offsets).await?;
+            let found = self.search_batch(index_entry, query, offsets).await?;
             let is_later =
                 |found: &TimeOffset| best.is_none_or(|best| found.timestamp > best.timestamp);
             best = found.filter(is_later).or(best);
@@ -109,31 +112,33 @@ impl LogReader {
             // lie below the log start offset, and then the result is in a later batch.
             let is_final = match query {
                 TimeQuery::At(_) => found.is_some(),
-                TimeQuery::MaxTimestamp => row.base_offset >= offsets.log_start,
+                TimeQuery::MaxTimestamp => index_entry.base_offset >= offsets.log_start,
             };
             if is_final {
                 return Ok(best);
             }
-            from = row.end_offset();
+            from = index_entry.end_offset();
         }
     }
 
     /// Finds the record in its batch. This runs on the blocking pool, because decompression can
     /// take long.
-    async fn look_into(
+    async fn search_batch(
         &self,
-        row: Row,
+        index_entry: IndexEntry,
         query: TimeQuery,
         offsets: LogOffsets,
     ) -> Result<Option<TimeOffset>, ReadError> {
-        let length = row.length as usize;
+        let length = index_entry.length as usize;
         let limit = offsets.high_watermark;
-        let (slices, _) = self.slices(row.base_offset, limit, length).await?;
-        let search = Search {
-            base_offset: row.base_offset,
+        let (slices, _) = self
+            .verified_slices(index_entry.base_offset, limit, length)
+            .await?;
+        let search = BatchSearch {
+            base_offset: index_entry.base_offset,
             query,
             log_start: offsets.log_start,
-            epoch: self.replica.epoch_of(row.term),
+            epoch: self.replica.epoch_of(index_entry.term),
         };
         search.within_limits(slices).await
     }
@@ -141,20 +146,20 @@ impl LogReader {
 
 /// A timestamp search within one batch.
 #[derive(Debug, Clone, Copy)]
-struct Search {
+struct BatchSearch {
     base_offset: i64,
     query: TimeQuery,
     log_start: i64,
     epoch: i32,
 }
 
-impl Search {
+impl BatchSearch {
     async fn within_limits(self, slices: Vec<Bytes>) -> Result<Option<TimeOffset>, ReadError> {
         let found = self.run(slices.clone(), SHORT_SEARCH_BYTES_MAX).await?;
         let found = match found {
             Err(RecordsError::Compression(CompressionError::TooLarge { .. })) => {
                 let long = async {
-                    let _turn = LONG_SEARCH.acquire().await;
+                    let _permit = LONG_SEARCH.acquire().await;
                     self.run(slices, usize::MAX).await
                 };
                 let found = tokio::time::timeout(LONG_SEARCH_TIMEOUT, long).await;
@@ -176,8 +181,8 @@ impl Search {
     ) -> Result<Result<Option<TimeOffset>, RecordsError>, ReadError> {
         let waiting = Arc::new(());
         let waits = Arc::downgrade(&waiting);
-        let wanted = move |bytes| bytes <= bytes_max && waits.strong_count() > 0;
-        let find = move || self.find(&one_piece(slices), &wanted);
+        let should_continue = move |bytes| bytes <= bytes_max && waits.strong_count() > 0;
+        let find = move || self.find(&one_piece(slices), &should_continue);
         let found = tokio::task::spawn_blocking(find).await;
         drop(waiting);
         found.map_err(|_| ReadError::Interrupted)
@@ -187,9 +192,9 @@ impl Search {
     fn find(
         &self,
         batch: &[u8],
-        wanted: &dyn Fn(usize) -> bool,
+        should_continue: &dyn Fn(usize) -> bool,
     ) -> Result<Option<TimeOffset>, RecordsError> {
-        let mut records = RecordStream::open(batch, wanted)?;
+        let mut records = RecordStream::open(batch, should_continue)?;
         let mut best: Option<TimeOffset> = None;
         while let Some(record) = records.next(|_, _| {}) {
             let record = record?;

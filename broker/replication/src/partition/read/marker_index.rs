@@ -11,7 +11,7 @@ use super::outcomes::StoredMarker;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-/// The most producers that one [`Lookup`] should be given.
+/// The most producers that one [`MarkerLookup`] should be given.
 pub const LOOKUP_PRODUCERS_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +73,7 @@ struct Checkpoint {
 
 /// One pass over the log that finds the next marker of several producers.
 #[derive(Debug)]
-pub struct Lookup {
+pub struct MarkerLookup {
     from: i64,
     /// No pending producer has a marker in `from..cursor`.
     cursor: i64,
@@ -83,7 +83,7 @@ pub struct Lookup {
     resolved: HashMap<i64, (i64, bool)>,
 }
 
-impl Lookup {
+impl MarkerLookup {
     /// Whether the producer's transaction commits; `None` if its marker was not found.
     pub fn commits(&self, producer_id: i64) -> Option<bool> {
         self.resolved.get(&producer_id).map(|(_, commits)| *commits)
@@ -104,7 +104,7 @@ pub struct MarkerIndex {
 
 impl MarkerIndex {
     /// Starts a lookup of the transactions that `producers` have open at offset `from`.
-    pub fn start(&self, from: i64, producers: impl IntoIterator<Item = i64>) -> Lookup {
+    pub fn start(&self, from: i64, producers: impl IntoIterator<Item = i64>) -> MarkerLookup {
         let (mut pending, mut resolved) = (HashMap::new(), HashMap::new());
         for id in producers {
             let saved = self.checkpoint(id, from);
@@ -115,7 +115,7 @@ impl MarkerIndex {
                 pending.insert(id, to);
             }
         }
-        Lookup {
+        MarkerLookup {
             from,
             cursor: from,
             pending,
@@ -124,7 +124,7 @@ impl MarkerIndex {
     }
 
     /// Resolves as much of a lookup as the index can. Returns the next offsets below `limit` that must be scanned, if any.
-    pub fn advance(&mut self, lookup: &mut Lookup, limit: i64) -> Option<Range<i64>> {
+    pub fn advance(&mut self, lookup: &mut MarkerLookup, limit: i64) -> Option<Range<i64>> {
         loop {
             let cursor = lookup.cursor.max(*lookup.pending.values().min()?);
             lookup.cursor = cursor;
@@ -143,7 +143,7 @@ impl MarkerIndex {
     }
 
     /// Records all markers from the start of the range that [`Self::advance`] returned up to offset `to`.
-    pub fn record(&mut self, lookup: &mut Lookup, markers: &[StoredMarker], to: i64) {
+    pub fn record(&mut self, lookup: &mut MarkerLookup, markers: &[StoredMarker], to: i64) {
         for marker in markers {
             if lookup.pending.remove(&marker.producer_id).is_some() {
                 let outcome = (marker.offset, marker.commits);
@@ -166,7 +166,7 @@ impl MarkerIndex {
     }
 
     /// Saves a lookup's results and progress, so that they outlive the spans that it crossed.
-    pub fn save(&mut self, lookup: &Lookup) {
+    pub fn save(&mut self, lookup: &MarkerLookup) {
         let count = lookup.pending.len() + lookup.resolved.len();
         if self.checkpoints.len() + count > self.limits.checkpoints {
             self.checkpoints.clear();
@@ -283,11 +283,11 @@ mod tests {
             }
         }
 
-        fn advance(&mut self, lookup: &mut Lookup) -> Option<Range<i64>> {
+        fn advance(&mut self, lookup: &mut MarkerLookup) -> Option<Range<i64>> {
             self.index.advance(lookup, self.log.len() as i64)
         }
 
-        fn scan(&mut self, lookup: &mut Lookup, gap: Range<i64>, step: i64) {
+        fn scan(&mut self, lookup: &mut MarkerLookup, gap: Range<i64>, step: i64) {
             let to = gap.end.min(gap.start + step);
             let markers = &self.log[gap.start as usize..to as usize];
             self.index.scanned_batches += markers.len();

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::fetch::AbortedTransaction;
 use logd_proto::record_batch::BatchError;
-use logd_storage::{Log, ReadPlan, Row};
+use logd_storage::{IndexEntry, Log, ReadPlan};
 use marker_index::MarkerIndex;
 use outcomes::StableBatches;
 use parking_lot::Mutex;
@@ -188,9 +188,11 @@ impl LogReader {
     }
 
     /// The leader epoch, if [`Self::check_epoch`] would succeed without waiting for a majority.
-    fn confirmed_epoch(&self, found: i32) -> Option<i32> {
+    fn confirmed_epoch(&self, client_epoch: i32) -> Option<i32> {
         let current = self.replica.epoch_of(self.lease.confirmed_term()?);
-        fence(found, current).is_ok().then_some(current)
+        check_leader_epoch(client_epoch, current)
+            .is_ok()
+            .then_some(current)
     }
 
     /// Checks that we lead, in the epoch the client knows, and that nobody else can have been elected: a
@@ -198,14 +200,14 @@ impl LogReader {
     ///
     /// # Errors
     /// Fencing and leadership errors (KIP-320).
-    pub async fn check_epoch(&self, found: i32, wait: &LeaderWait) -> Result<(), ReadError> {
-        if self.confirmed_epoch(found).is_some() {
+    pub async fn check_epoch(&self, client_epoch: i32, wait: &LeaderWait) -> Result<(), ReadError> {
+        if self.confirmed_epoch(client_epoch).is_some() {
             return Ok(());
         }
-        self.lease.wait_for_epoch(found, wait).await;
+        self.lease.wait_for_epoch(client_epoch, wait).await;
         let leadership = self.replica.leadership();
         let current = leadership.epoch;
-        fence(found, current)?;
+        check_leader_epoch(client_epoch, current)?;
         if !self.lease.confirm(wait).await {
             return Err(ReadError::NotLeader {
                 leader: leadership.leader,
@@ -220,12 +222,16 @@ impl LogReader {
     ///
     /// # Errors
     /// Fencing and leadership errors, also on the leader.
-    pub fn check_follower(&self, found: i32) -> Result<(), ReadError> {
+    pub fn check_follower(&self, client_epoch: i32) -> Result<(), ReadError> {
         let leadership = self.replica.leadership();
-        fence(found, leadership.epoch)?;
+        check_leader_epoch(client_epoch, leadership.epoch)?;
         let raft = &self.replica.raft;
-        let leader = raft.outlook().leader.filter(|l| *l != self.replica.id);
-        let is_connected = leader.is_some_and(|l| self.lease.reaches(l)) && raft.hears_leader();
+        let leader = raft
+            .election_state()
+            .leader
+            .filter(|l| *l != self.replica.id);
+        let is_connected =
+            leader.is_some_and(|l| self.lease.reaches(l)) && raft.has_leader_heartbeat();
         if !is_connected || raft.progress.is_catching_up() || self.replica.misses_entries() {
             return Err(ReadError::NotLeader {
                 leader: leadership.leader,
@@ -247,7 +253,7 @@ impl LogReader {
             let before = log.segments().into_iter().rfind(|s| s.last.index <= index);
             return Some(before.map_or(bounds.start_offset, |s| s.next_offset));
         }
-        log.entry_row(index + 1).map(|next| next.base_offset)
+        log.index_entry(index + 1).map(|next| next.base_offset)
     }
 
     /// Whether no batch is stored in a range of offsets. Compaction leaves such ranges.
@@ -258,14 +264,14 @@ impl LogReader {
         Ok(self
             .replica
             .log
-            .rows(offsets.start, offsets.end, 1)?
+            .index_entries(offsets.start, offsets.end, 1)?
             .is_empty())
     }
 
     /// The base offset of the batch that contains `offset`, or else of the next one. `None` for the remote tier.
     pub async fn next_stored_offset(&self, offset: i64) -> Option<i64> {
-        let row = load_row(&self.replica.log, offset).await?;
-        (!self.is_remote(offset)).then_some(row.base_offset)
+        let index_entry = load_index_entry(&self.replica.log, offset).await?;
+        (!self.is_remote(offset)).then_some(index_entry.base_offset)
     }
 
     /// Reads committed batches. An offset between the high watermark and the log's end reads nothing.
@@ -314,7 +320,7 @@ impl LogReader {
         }
         let by = match request.from {
             ReadFrom::Leader => ServedBy::Leader,
-            _ if self.replica.raft.outlook().leads => ServedBy::Leader,
+            _ if self.replica.raft.election_state().leads => ServedBy::Leader,
             _ => ServedBy::Follower,
         };
         match by {
@@ -399,7 +405,7 @@ impl LogReader {
                     .await;
                 if stable.is_err() {
                     // If the cause is damage, a verified read fences the log, which starts its repair.
-                    Box::pin(self.slices(from, next_offset, usize::MAX)).await?;
+                    Box::pin(self.verified_slices(from, next_offset, usize::MAX)).await?;
                 }
                 stable?
             } else {
@@ -486,7 +492,7 @@ impl LogReader {
 
     /// Slices of at least one batch below `limit`, and the offset behind them, for the broker's own use. They match their
     /// checksums: damage fails the read and fences the log, which starts its repair.
-    pub(super) async fn slices(
+    pub(super) async fn verified_slices(
         &self,
         offset: i64,
         limit: i64,
@@ -559,13 +565,13 @@ impl LogReader {
 }
 
 /// Looks up the index entry of an offset, on a blocking thread unless the index is in memory.
-pub(super) async fn load_row(log: &Log, offset: i64) -> Option<Row> {
+pub(super) async fn load_index_entry(log: &Log, offset: i64) -> Option<IndexEntry> {
     if log.can_plan_without_io(offset, 0) {
-        return log.row_at_offset(offset);
+        return log.entry_at_offset(offset);
     }
     let log = log.clone();
-    let row = Box::pin(CONSUMER_READS.run(move || log.row_at_offset(offset))).await;
-    row.ok().flatten()
+    let index_entry = Box::pin(CONSUMER_READS.run(move || log.entry_at_offset(offset))).await;
+    index_entry.ok().flatten()
 }
 
 /// The slices of a local read, and the offset behind them. Whatever is not in memory, index or records, is read on a
@@ -598,7 +604,7 @@ async fn load_slices(log: &Log, read: &RangeRead) -> Result<(Vec<Bytes>, i64), R
 }
 
 /// Compares the leader epoch that a client knows with ours (KIP-320).
-fn fence(found: i32, current: i32) -> Result<(), ReadError> {
+fn check_leader_epoch(found: i32, current: i32) -> Result<(), ReadError> {
     if found >= 0 && found < current {
         Err(ReadError::FencedLeaderEpoch { found, current })
     } else if found > current {

@@ -7,7 +7,7 @@ use super::batches::one_piece;
 use super::{CONSUMER_READS, ReadError};
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchHeader, HEADER_BYTES};
-use logd_storage::{Log, Row};
+use logd_storage::{IndexEntry, Log};
 
 /// The most index entries that one search reads.
 const ENTRIES_MAX: usize = 1_000_000;
@@ -23,7 +23,7 @@ pub async fn find_original(
     term: u64,
     header: BatchHeader,
     batch: Bytes,
-) -> Result<Option<Row>, ReadError> {
+) -> Result<Option<IndexEntry>, ReadError> {
     let start = log.terms().into_iter().find(|start| start.term == term);
     let mut search = BackwardSearch {
         log: log.clone(),
@@ -62,9 +62,9 @@ impl BackwardSearch {
         self.entries_read < ENTRIES_MAX && self.bytes_read < BYTES_MAX
     }
 
-    fn step(&mut self) -> Result<Option<Row>, logd_storage::ReadError> {
+    fn step(&mut self) -> Result<Option<IndexEntry>, logd_storage::ReadError> {
         let start = (self.end - self.offsets_per_step).max(0);
-        let entries = self.log.rows(start, self.end, ENTRIES_PER_STEP)?;
+        let entries = self.log.index_entries(start, self.end, ENTRIES_PER_STEP)?;
         if entries.len() == ENTRIES_PER_STEP {
             self.offsets_per_step /= 2;
             return Ok(None);
@@ -84,7 +84,7 @@ impl BackwardSearch {
     }
 
     /// Equal sequences prove nothing: franz-go numbers from 0 again after `PurgeTopicsFromClient`.
-    fn matches(&mut self, entry: &Row) -> Result<bool, logd_storage::ReadError> {
+    fn matches(&mut self, entry: &IndexEntry) -> Result<bool, logd_storage::ReadError> {
         self.entries_read += 1;
         let (header, length) = (&self.header, self.batch.len());
         let has_same_time = entry.max_timestamp == header.max_timestamp;

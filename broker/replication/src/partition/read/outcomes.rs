@@ -29,7 +29,7 @@ impl AbortedRanges {
     }
 
     /// Whether a producer's transaction that has a batch at this offset was aborted.
-    pub fn has(&self, producer_id: i64, offset: i64) -> bool {
+    pub fn contains(&self, producer_id: i64, offset: i64) -> bool {
         let all = self
             .by_producer
             .get(&producer_id)
@@ -53,15 +53,15 @@ pub struct TransactionalBatch {
     /// Where it begins among the bytes that were read.
     pub position: usize,
     /// For a marker, whether it commits.
-    pub ends: Option<bool>,
+    pub marker_commits: Option<bool>,
 }
 
 impl TransactionalBatch {
-    pub fn end(&self) -> Option<StoredMarker> {
+    pub fn as_marker(&self) -> Option<StoredMarker> {
         Some(StoredMarker {
             offset: self.base_offset,
             producer_id: self.producer_id,
-            commits: self.ends?,
+            commits: self.marker_commits?,
         })
     }
 }
@@ -112,7 +112,7 @@ impl StableBatches {
 
 /// Copies a range out of consecutive slices, up to their end: a damaged batch may declare any
 /// length.
-fn copied(slices: &[Bytes], position: usize, length: usize) -> Bytes {
+fn copy_range(slices: &[Bytes], position: usize, length: usize) -> Bytes {
     let (mut skip, mut out) = (position, BytesMut::new());
     for slice in slices {
         let from = skip.min(slice.len());
@@ -127,7 +127,7 @@ fn copied(slices: &[Bytes], position: usize, length: usize) -> Bytes {
 }
 
 /// The first `length` bytes.
-pub fn cut(slices: Vec<Bytes>, length: usize) -> Vec<Bytes> {
+pub fn truncate_slices(slices: Vec<Bytes>, length: usize) -> Vec<Bytes> {
     let mut left = length;
     let taken = slices.into_iter().map(|slice| {
         let taken = slice.slice(..slice.len().min(left));
@@ -141,9 +141,9 @@ pub fn cut(slices: Vec<Bytes>, length: usize) -> Vec<Bytes> {
 ///
 /// # Errors
 /// If the bytes are not valid batches, or a marker does not match its checksum.
-pub fn parts(slices: &[Bytes]) -> Result<Vec<TransactionalBatch>, BatchError> {
+pub fn transactional_batches(slices: &[Bytes]) -> Result<Vec<TransactionalBatch>, BatchError> {
     let bytes: usize = slices.iter().map(Bytes::len).sum();
-    let (mut parts, mut position) = (Vec::new(), 0);
+    let (mut batches, mut position) = (Vec::new(), 0);
     let (mut slice, mut before) = (0, 0);
     while position < bytes {
         while position - before >= slices[slice].len() {
@@ -151,7 +151,7 @@ pub fn parts(slices: &[Bytes]) -> Result<Vec<TransactionalBatch>, BatchError> {
             slice += 1;
         }
         let rest = &slices[slice][position - before..];
-        let joined = |length| copied(&slices[slice..], position - before, length);
+        let joined = |length| copy_range(&slices[slice..], position - before, length);
         let header = match rest.len() >= HEADER_BYTES {
             true => BatchHeader::parse(rest),
             false => BatchHeader::parse(&joined(HEADER_BYTES)),
@@ -172,16 +172,16 @@ pub fn parts(slices: &[Bytes]) -> Result<Vec<TransactionalBatch>, BatchError> {
         });
         // Control batches that are not markers do not affect transactions.
         if flags.is_transactional() && marker != Some(None) {
-            parts.push(TransactionalBatch {
+            batches.push(TransactionalBatch {
                 producer_id: header.producer_id,
                 base_offset: header.base_offset,
                 position,
-                ends: marker.flatten().map(|marker| marker.commits),
+                marker_commits: marker.flatten().map(|marker| marker.commits),
             });
         }
         position += header.size();
     }
-    Ok(parts)
+    Ok(batches)
 }
 
 #[cfg(test)]
@@ -191,9 +191,9 @@ mod tests {
     #[test]
     fn a_copy_is_no_longer_than_what_there_is() {
         let slices = [Bytes::from_static(b"abc"), Bytes::from_static(b"def")];
-        assert_eq!(copied(&slices, 2, 2), "cd");
-        assert_eq!(copied(&slices, 2, usize::MAX), "cdef");
-        assert_eq!(copied(&slices, 9, 1), "");
+        assert_eq!(copy_range(&slices, 2, 2), "cd");
+        assert_eq!(copy_range(&slices, 2, usize::MAX), "cdef");
+        assert_eq!(copy_range(&slices, 9, 1), "");
     }
 
     #[test]
@@ -207,7 +207,7 @@ mod tests {
         for (position, bit) in [(HEADER_BYTES + 8, 1), (22, 0x20), (50, 1)] {
             let mut damaged = abort.to_vec();
             damaged[position] ^= bit;
-            let found = parts(&[damaged.into()]);
+            let found = transactional_batches(&[damaged.into()]);
             assert!(
                 matches!(found, Err(BatchError::Checksum { .. })),
                 "{found:?}"
@@ -227,10 +227,10 @@ mod tests {
         let log = [batch(7, true), batch(8, false)].concat();
         for length in 1..=log.len() {
             let slices: Vec<Bytes> = log.chunks(length).map(Bytes::copy_from_slice).collect();
-            let found = parts(&slices).unwrap();
+            let found = transactional_batches(&slices).unwrap();
             let found: Vec<_> = found
                 .iter()
-                .map(|p| (p.producer_id, p.position, p.ends))
+                .map(|p| (p.producer_id, p.position, p.marker_commits))
                 .collect();
             assert_eq!(found, [(7, 0, Some(true)), (8, Marker::BYTES, Some(false))]);
         }

@@ -4,7 +4,7 @@ use crate::partition::blockage::{Blockage, BlockageCause};
 use crate::partition::manifest::RangeSummary;
 use crate::partition::replica::LocalReplica;
 use logd_storage::SegmentInfo;
-use logd_storage::retention::{Policy, expired};
+use logd_storage::retention::{RetentionPolicy, expired};
 
 pub(super) fn diagnose(replica: &LocalReplica, now_ms: i64) -> Option<Blockage> {
     let (progress, config) = (&replica.progress, replica.config());
@@ -14,7 +14,7 @@ pub(super) fn diagnose(replica: &LocalReplica, now_ms: i64) -> Option<Blockage> 
     if let Some(oldest) = segments.first().filter(|s| s.next_offset <= start) {
         let detail = format!(
             "segments below offset {start} are still in the Raft log ({})",
-            replica.raft.cut()
+            replica.raft.describe_snapshot_progress()
         );
         return Some(Blockage::wait(
             BlockageCause::Replication,
@@ -51,7 +51,7 @@ pub(super) fn diagnose(replica: &LocalReplica, now_ms: i64) -> Option<Blockage> 
 
 fn of_segments(
     segments: &[SegmentInfo],
-    policy: Policy,
+    policy: RetentionPolicy,
     needs_bucket: bool,
     now_ms: i64,
 ) -> Option<Blockage> {
@@ -127,12 +127,15 @@ mod tests {
                 sealed: true,
                 clean: false,
             }];
-            let policy = Policy {
+            let policy = RetentionPolicy {
                 max_age_ms: Some(5),
                 max_bytes: None,
             };
             assert_eq!(cause(of_segments(&segments, policy, true, NOW)), expected);
-            assert_eq!(of_segments(&segments, Policy::default(), true, NOW), None);
+            assert_eq!(
+                of_segments(&segments, RetentionPolicy::default(), true, NOW),
+                None
+            );
             let object = RangeSummary {
                 max_timestamp,
                 ..RangeSummary::default()

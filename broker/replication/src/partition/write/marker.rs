@@ -5,7 +5,7 @@ use super::{LogWriter, WRITE_TIMEOUT};
 use crate::partition::LeaderWait;
 use crate::partition::append_error::AppendError;
 use crate::partition::producer::{MarkerCheck, MarkerRequest};
-use crate::raft::{Pending, Proposal};
+use crate::raft::{PendingProposal, Proposal};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
@@ -75,7 +75,7 @@ impl LogWriter {
         request: &MarkerRequest,
         required_term: Option<u64>,
         wait: &LeaderWait,
-    ) -> Result<Option<Pending>, AppendError> {
+    ) -> Result<Option<PendingProposal>, AppendError> {
         loop {
             let changed = self.replica.progress.recheck.notified();
             let lock = self.lock_appends().await;

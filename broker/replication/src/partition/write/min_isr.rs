@@ -29,8 +29,8 @@ impl LogWriter {
         let voters = self.replica.raft.voter_count();
         // During a reassignment, or while this broker's metadata lags, there can be more voters than assigned replicas.
         let cap = self.replication_factor.load(Ordering::Acquire).max(voters);
-        let wanted = configured.min(cap);
-        (wanted > voters / 2 + 1).then_some(wanted as i64)
+        let required = configured.min(cap);
+        (required > voters / 2 + 1).then_some(required as i64)
     }
 
     fn isr_size(&self, members: &Members) -> usize {
@@ -48,16 +48,16 @@ impl LogWriter {
 
     /// Whether the partition has enough replicas for another write.
     pub(crate) fn check_replicas(&self, acks_all: bool) -> Result<(), AppendError> {
-        if self.single_copy_forbidden.load(Ordering::Acquire) && self.replica.raft.is_alone() {
+        if self.single_copy_forbidden.load(Ordering::Acquire) && self.replica.raft.is_only_voter() {
             return Err(AppendError::SingleCopyForbidden);
         }
-        let Some(wanted) = acks_all.then(|| self.min_isr()).flatten() else {
+        let Some(required) = acks_all.then(|| self.min_isr()).flatten() else {
             return Ok(());
         };
-        let there = self.isr_size(&self.replica.raft.members());
-        match there as i64 >= wanted {
+        let in_sync = self.isr_size(&self.replica.raft.members());
+        match in_sync as i64 >= required {
             true => Ok(()),
-            false => Err(AppendError::TooFewReplicas { wanted, there }),
+            false => Err(AppendError::TooFewReplicas { required, in_sync }),
         }
     }
 
@@ -80,20 +80,20 @@ impl LogWriter {
         };
         let mut backoff = Backoff::new(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
         loop {
-            let Some(wanted) = self.min_isr() else {
+            let Some(required) = self.min_isr() else {
                 return Ok(());
             };
             let members = self.replica.raft.members();
             let has_it = |voter: &&u64| members.matched.get(*voter) >= Some(&index);
-            if members.voters.iter().filter(has_it).count() as i64 >= wanted {
+            if members.voters.iter().filter(has_it).count() as i64 >= required {
                 return Ok(());
             }
             if !self.replica.raft.is_serving() {
                 return Err(self.not_leader());
             }
-            let there = self.isr_size(&members);
-            if (there as i64) < wanted {
-                return Err(AppendError::WrittenByTooFew { wanted, there });
+            let in_sync = self.isr_size(&members);
+            if (in_sync as i64) < required {
+                return Err(AppendError::TooFewReplicasAfterAppend { required, in_sync });
             }
             tokio::time::sleep(backoff.advance()).await;
         }
@@ -104,9 +104,9 @@ impl LogWriter {
 /// deleted. If its index entry is not in memory, the whole log is required.
 fn index_to_replicate(log: &Log, base_offset: i64) -> Option<u64> {
     if log.can_plan_without_io(base_offset, 0)
-        && let Some(row) = log.row_at_offset(base_offset)
+        && let Some(index_entry) = log.entry_at_offset(base_offset)
     {
-        return Some(row.index);
+        return Some(index_entry.index);
     }
     let bounds = log.bounds();
     (base_offset >= bounds.start_offset).then_some(bounds.last?.index)
@@ -115,13 +115,15 @@ fn index_to_replicate(log: &Log, base_offset: i64) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::tests::{numbered, produce};
+    use crate::partition::tests::{idempotent_batch, produce};
 
     #[tokio::test]
-    async fn a_batch_without_a_row_counts_as_deleted_only_below_the_log_start() {
+    async fn an_unindexed_batch_counts_as_deleted_only_below_the_log_start() {
         let (_dir, partition) = crate::test_support::open().await;
         for sequence in 0..2 {
-            produce(&partition, numbered(9, sequence)).await.unwrap();
+            produce(&partition, idempotent_batch(9, sequence))
+                .await
+                .unwrap();
         }
         let log = &partition.replica.log;
         let last = log.bounds().last.unwrap().index;

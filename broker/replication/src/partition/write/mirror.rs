@@ -66,7 +66,7 @@ impl MirrorLog<'_> {
 
     /// The first offset of each open transaction, by producer ID.
     pub fn open_transactions(self) -> BTreeMap<i64, i64> {
-        let producers = self.0.replica.raft.with_owner(PartitionState::active);
+        let producers = self.0.replica.raft.with_state(PartitionState::active);
         let open = producers
             .iter()
             .filter_map(|(producer, transaction)| Some((producer.id, transaction.first_offset?)));
@@ -139,11 +139,11 @@ impl MirrorLog<'_> {
             }
         }
         let replica = &self.0.replica;
-        let first_open = || replica.raft.with_owner(PartitionState::first_open);
+        let first_open = || replica.raft.with_state(PartitionState::first_open);
         while let Some(open) =
             first_open().filter(|open| Some(open.first_offset) < replica.progress.mirror_end())
         {
-            let abort = open.abort(replica.raft.with_owner(PartitionState::now_ms));
+            let abort = open.abort(replica.raft.with_state(PartitionState::now_ms));
             self.0
                 .end_transaction(abort, None, Default::default())
                 .await?;

@@ -31,7 +31,7 @@ use super::read::find_original;
 use super::replica::LocalReplica;
 use super::state::PartitionState;
 use crate::metrics;
-use crate::raft::{Countdown, Pending, Proposal, ProposeError};
+use crate::raft::{Countdown, PendingProposal, Proposal, ProposeError};
 use activity::{WaitingWrite, WriteStage};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -86,7 +86,7 @@ enum AppendAttempt {
 
 /// How far a batch gets without waiting.
 enum FastPath {
-    Proposed(Pending),
+    Proposed(PendingProposal),
     /// In this term. The decision is not carried out yet.
     Checked(u64, SequenceCheck),
     Unchecked,
@@ -151,7 +151,7 @@ impl LogWriter {
         let request = AppendRequest {
             source: batch.source(producer.map(|p| p.connection)),
             batch,
-            acks_all: producer.is_some_and(|p| p.waits_for_all),
+            acks_all: producer.is_some_and(|p| p.acks_all),
             retry_behavior: producer.map(|p| p.retry_behavior).unwrap_or_default(),
             verifier,
             ticket: None,
@@ -177,7 +177,7 @@ impl LogWriter {
         }
         let (replica, bytes) = (&self.replica, request.batch.bytes.len());
         let has_capacity = cache.has_space(|| replica.disk.space().accepting)
-            && !replica.raft.lacks_room()
+            && !replica.raft.majority_lacks_space()
             && replica.log.try_admit(bytes);
         if !has_capacity {
             Box::pin(self.check_capacity(bytes)).await?;
@@ -228,7 +228,7 @@ impl LogWriter {
             .propose_in_term(request.batch.proposal(), term)
             .now_or_never();
         if let (Some(Ok(pending)), BatchSource::Idempotent(sequence)) = (&proposed, request.source)
-            && state.sequencer.on_proposed(sequence, pending.refusal())
+            && state.sequencer.on_proposed(sequence, pending.status())
         {
             metrics::producer_resumed();
         }
@@ -273,7 +273,7 @@ impl LogWriter {
                 let pending = self.propose(request.batch.proposal(), term).await?;
                 // Not before the proposal: a cancelled call would leave an in-flight batch that never commits.
                 if let BatchSource::Idempotent(sequence) = request.source
-                    && self.sequencer().on_proposed(sequence, pending.refusal())
+                    && self.sequencer().on_proposed(sequence, pending.status())
                 {
                     metrics::producer_resumed();
                 }
@@ -324,7 +324,7 @@ impl LogWriter {
         }))
     }
 
-    fn proposed(self: &Arc<Self>, source: BatchSource, pending: Pending) -> AppendState {
+    fn proposed(self: &Arc<Self>, source: BatchSource, pending: PendingProposal) -> AppendState {
         AppendState::Proposed {
             writer: self.clone(),
             source,
@@ -363,7 +363,7 @@ impl LogWriter {
             }),
         };
         let now = Instant::now();
-        self.replica.raft.with_owner(|applied| {
+        self.replica.raft.with_state(|applied| {
             let mut state = self.state.lock();
             let term = term_of(&mut state)?;
             let check = state
@@ -484,9 +484,9 @@ impl LogWriter {
     pub async fn expire_producers(&self) -> Result<(), ProposeError> {
         let raft = &self.replica.raft;
         if raft.is_serving()
-            && let Some(command) = raft.with_owner(PartitionState::expiration_command)
+            && let Some(command) = raft.with_state(PartitionState::expiration_command)
         {
-            raft.propose_seldom(command).await?;
+            raft.propose_and_wait(command).await?;
         }
         Ok(())
     }
@@ -508,7 +508,7 @@ impl LogWriter {
         f: impl FnOnce(&mut ProducerSequencer, CommittedState<'_>) -> T,
     ) -> T {
         let raft = &self.replica.raft;
-        raft.with_owner(|state| f(&mut self.sequencer(), state.committed()))
+        raft.with_state(|state| f(&mut self.sequencer(), state.committed()))
     }
 
     /// Rejects user data on a full or failed disk, and makes heavy writers wait while the disk is saturated. The caller's
@@ -519,17 +519,17 @@ impl LogWriter {
         if let Some(reason) = space.poisoned {
             return Err(AppendError::Stopped(reason));
         }
-        if !space.accepting || self.replica.raft.lacks_room() {
+        if !space.accepting || self.replica.raft.majority_lacks_space() {
             return Err(AppendError::DiskFull);
         }
         if self.replica.log.try_admit(bytes) {
             return Ok(());
         }
-        let (sender, relieved) = tokio::sync::oneshot::channel();
-        disk.when_relieved(Box::new(move || sender.send(()).unwrap_or(())));
+        let (sender, has_capacity) = tokio::sync::oneshot::channel();
+        disk.when_unsaturated(Box::new(move || sender.send(()).unwrap_or(())));
         // A dropped sender means that the disk is closed, which the proposal reports.
-        let relieved = timeout(WRITE_TIMEOUT, relieved).await;
-        relieved.map(drop).map_err(|_| AppendError::Overloaded)
+        let has_capacity = timeout(WRITE_TIMEOUT, has_capacity).await;
+        has_capacity.map(drop).map_err(|_| AppendError::Overloaded)
     }
 
     async fn write_term(&self, wait: &LeaderWait) -> Result<u64, AppendError> {
@@ -542,7 +542,7 @@ impl LogWriter {
         &self,
         proposal: Proposal,
         term: u64,
-    ) -> Result<Pending, AppendError> {
+    ) -> Result<PendingProposal, AppendError> {
         let proposed = self.replica.raft.propose_in_term(proposal, term).await;
         proposed.map_err(|error| self.append_error(error))
     }
@@ -616,7 +616,7 @@ enum AppendState {
     Proposed {
         writer: Arc<LogWriter>,
         source: BatchSource,
-        pending: Pending,
+        pending: PendingProposal,
         _waiting: WaitingWrite,
     },
     Deferred(JoinHandle<Result<Appended, AppendError>>),

@@ -41,7 +41,7 @@ impl ValidBatch {
 pub struct ProducerConnection {
     pub connection: SocketAddr,
     /// `acks=all`: `min.insync.replicas` applies.
-    pub waits_for_all: bool,
+    pub acks_all: bool,
     pub retry_behavior: RetryBehavior,
 }
 

@@ -2,7 +2,7 @@
 
 use super::LogWriter;
 use super::activity::WriteStage;
-use crate::partition::read::load_row;
+use crate::partition::read::load_index_entry;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -50,7 +50,8 @@ impl LogWriter {
             self.activity.mark();
         }
         let (role, offsets) = (self.replica.raft.role(), self.replica.offsets());
-        let leads = role.leader == Some(self.replica.id) && self.replica.raft.outlook().leads;
+        let leads =
+            role.leader == Some(self.replica.id) && self.replica.raft.election_state().leads;
         let leads_majority = leads && self.lease.reaches_majority();
         let has_uncommitted = !role.serving || offsets.log_end > offsets.high_watermark;
         let next_batch =
@@ -81,15 +82,17 @@ impl LogWriter {
         }
         let log = &self.replica.log;
         if log.can_plan_without_io(offset, 0) {
-            let bytes = log.row_at_offset(offset).map_or(0, |row| row.length);
+            let bytes = log
+                .entry_at_offset(offset)
+                .map_or(0, |index_entry| index_entry.length);
             *lookup = BatchSizeLookup::Loaded((term, offset), bytes);
             return bytes;
         }
         *lookup = BatchSizeLookup::Loading;
         let writer = self.clone();
         tokio::spawn(async move {
-            let row = load_row(&writer.replica.log, offset).await;
-            let bytes = row.map_or(0, |row| row.length);
+            let index_entry = load_index_entry(&writer.replica.log, offset).await;
+            let bytes = index_entry.map_or(0, |index_entry| index_entry.length);
             *writer.next_batch.lock() = BatchSizeLookup::Loaded((term, offset), bytes);
         });
         0

@@ -4,7 +4,7 @@
 //! leases and the proposal queue. Its holder must not change the role: the report takes the lock again.
 
 use crate::partition::producer::ProducerSequencer;
-use crate::raft::{Apply, DiskId, Group, LeaderView, Role};
+use crate::raft::{DiskId, LeaderView, RaftGroup, Role, StateMachine};
 use tokio::time::Instant;
 
 #[derive(Default)]
@@ -21,9 +21,9 @@ impl WriteState {
     }
 
     /// The term in which this replica serves and `reaches` a majority. `None` is no refusal: the lease decides then.
-    pub fn active_term<A: Apply>(
+    pub fn active_term<A: StateMachine>(
         &mut self,
-        group: &Group<A>,
+        group: &RaftGroup<A>,
         reaches: impl Fn(DiskId) -> bool,
     ) -> Option<u64> {
         if self

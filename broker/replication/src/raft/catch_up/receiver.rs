@@ -329,7 +329,7 @@ impl CatchUpReceiver {
     }
 
     /// Takes back the unused part of a group's latest grant.
-    pub fn give_back(&self, key: LogKey, bytes: u64) {
+    pub fn return_credit(&self, key: LogKey, bytes: u64) {
         self.update(|state, _| {
             if let Some(grant) = state.grants.iter_mut().rfind(|grant| grant.key == key) {
                 grant.bytes = grant.bytes.saturating_sub(bytes);
@@ -418,10 +418,10 @@ mod tests {
                 .await
                 .unwrap();
             order.lock().push(partition);
-            receiver.give_back(key(partition), bytes);
+            receiver.return_credit(key(partition), bytes);
         });
         join(join_all(copies), async {
-            receiver.give_back(key(9), BATCH)
+            receiver.return_credit(key(9), BATCH)
         })
         .await;
         assert_eq!(*order.lock(), [3, 2, 1, 0]);

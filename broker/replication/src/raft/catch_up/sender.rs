@@ -119,7 +119,7 @@ impl<'a> CatchUpSender<'a> {
     }
 
     /// openraft does not cancel a request that waits here.
-    fn check_wanted(&self) -> Result<(), PacingError> {
+    fn check_still_needed(&self) -> Result<(), PacingError> {
         match self.link.progress.replicates_to(self.link.to, self.term) {
             true => self.check_purge(),
             false => Err(PacingError::Ended),
@@ -146,7 +146,7 @@ impl<'a> CatchUpSender<'a> {
             && self.exempt_growth() < bytes
         {
             self.return_credit();
-            self.check_wanted()?;
+            self.check_still_needed()?;
         }
         Ok(())
     }
@@ -208,7 +208,7 @@ impl<'a> CatchUpSender<'a> {
                 Status::NotOpen => return Err(PacingError::NotOpen),
                 _ => {
                     sleep_until(retry_at).await;
-                    self.check_wanted()?;
+                    self.check_still_needed()?;
                 }
             }
         }

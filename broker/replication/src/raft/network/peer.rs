@@ -1,13 +1,13 @@
 //! The calls to one replica, and the translation of their responses and errors for openraft.
 
-use crate::raft::candidacy::Candidacy;
 use crate::raft::catch_up::{CatchUpSender, PacingError, ReplicaLink};
-use crate::raft::exchange::NOT_OPEN;
-use crate::raft::files::{self, SendError, Travelling};
+use crate::raft::eligibility::ElectionEligibility;
+use crate::raft::entry_chunks;
 use crate::raft::flow_control::{RejectReason, RetryPacer};
 use crate::raft::lane::{LanePermit, LaneSelector};
-use crate::raft::parcels;
 use crate::raft::pipeline::InFlightAppend;
+use crate::raft::router::NOT_OPEN;
+use crate::raft::snapshot_files::{self, SendError, SnapshotEnvelope};
 use crate::raft::types::{AppendResult, CallError, DiskId, LeaderId, LogId, RaftVote, TypeConfig};
 use crate::raft::wire::{self, AppendRange, WireError, payload_bytes};
 use bytes::Bytes;
@@ -41,11 +41,11 @@ const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 /// The pauses between a new group's first vote requests to a replica that is not open yet.
 const FIRST_VOTE_BACKOFFS_MS: [u64; 4] = [3, 10, 40, 180];
 
-pub(in crate::raft) struct Peer {
+pub(in crate::raft) struct ReplicaClient {
     pub(super) link: ReplicaLink,
     pub(super) from: DiskId,
     pub(super) retries: Option<RetryPacer>,
-    pub(super) candidacy: Candidacy,
+    pub(super) eligibility: ElectionEligibility,
     pub(super) delays_commits: Arc<AtomicBool>,
     /// The last append took more than half of its deadline.
     pub(super) is_late: AtomicBool,
@@ -53,15 +53,15 @@ pub(in crate::raft) struct Peer {
     pub(super) sends_heartbeats: bool,
 }
 
-impl Peer {
+impl ReplicaClient {
     pub(super) async fn call(
         &self,
         kind: Kind,
         timeout: Duration,
     ) -> Result<Kind, RPCError<TypeConfig>> {
         let message = self.message(kind, false);
-        let answer = self.link.transport.call(message, timeout).await;
-        answer.map_err(|error| self.failed(error))
+        let reply = self.link.transport.call(message, timeout).await;
+        reply.map_err(|error| self.failed(error))
     }
 
     /// As [`failed`], and records a rejection by the replica's disk.
@@ -94,7 +94,7 @@ impl Peer {
                 io::Error::other("what follows has been purged: this replica needs a snapshot");
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
-        wire::append_out(request).map_err(not_understood)
+        wire::encode_append_request(request).map_err(wire_error)
     }
 
     /// Sends a payload that is too long for its append ahead of it. `follows`: other appends go before it in the pipeline, so
@@ -103,25 +103,25 @@ impl Peer {
         &self,
         mut request: rpc::AppendRequest,
         follows: bool,
-    ) -> Result<Prepared, RPCError<TypeConfig>> {
-        let together = self.link.transport.together_bytes_max();
+    ) -> Result<PreparedAppend, RPCError<TypeConfig>> {
+        let inline_bytes_max = self.link.transport.inline_bytes_max();
         // A read of the log ends with the first long entry, so only the last entry is sent ahead,
         // and a peer keeps one at a time. The chunks follow the previous long entry's append in the
         // bulk lane. If they overtook it, that append would be refused.
-        let is_long = |e: &rpc::Entry| e.body.len() > together;
+        let is_long = |e: &rpc::Entry| e.body.len() > inline_bytes_max;
         if !request.entries.last().is_some_and(is_long) {
-            return Ok(Prepared::Whole(request));
+            return Ok(PreparedAppend::Ready(request));
         }
         if !follows {
-            let answer = self.probe(&request, request.previous).await?;
-            if answer.is_err() {
-                return Ok(Prepared::Answered(answer));
+            let reply = self.probe(&request, request.previous).await?;
+            if reply.is_err() {
+                return Ok(PreparedAppend::Answered(reply));
             }
         }
         if let Some(entry) = request.entries.last_mut() {
             self.send_ahead(entry).await?;
         }
-        Ok(Prepared::Whole(request))
+        Ok(PreparedAppend::Ready(request))
     }
 
     /// An append without entries tells whether the follower has `previous`, and whether this replica still leads,
@@ -131,31 +131,32 @@ impl Peer {
         request: &rpc::AppendRequest,
         previous: Option<rpc::LogId>,
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
-        let question = rpc::AppendRequest {
+        let empty_append = rpc::AppendRequest {
             previous,
             entries: Vec::new(),
             ..*request
         };
-        let previous = previous.map(wire::id_in);
+        let previous = previous.map(wire::decode_log_id);
         let range = AppendRange {
             previous,
             last: previous,
         };
         self.appended(
-            self.call(Kind::Append(question), APPEND_DEADLINE).await?,
+            self.call(Kind::Append(empty_append), APPEND_DEADLINE)
+                .await?,
             range,
         )
     }
 
     fn appended(
         &self,
-        answer: Kind,
+        reply: Kind,
         range: AppendRange,
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
-        let Kind::Appended(response) = answer else {
-            return Err(self.unexpected(&answer));
+        let Kind::Appended(response) = reply else {
+            return Err(self.unexpected(&reply));
         };
-        let mut result = wire::appended_in(response, range).map_err(not_understood)?;
+        let mut result = wire::decode_append_response(response, range).map_err(wire_error)?;
         if let Err(AppendError::HigherVote(vote)) = &mut result {
             *vote = self.vote_to_adopt(*vote);
         }
@@ -188,9 +189,9 @@ impl Peer {
             let message = self.message(kind, false);
             self.link.transport.call(message, APPEND_DEADLINE)
         };
-        let sent = parcels::send(id, &payload, call).await;
+        let sent = entry_chunks::send(id, &payload, call).await;
         sent.map_err(|error| match error {
-            parcels::SendError::Call(error) => self.failed(error),
+            entry_chunks::SendError::Call(error) => self.failed(error),
             other => RPCError::Network(NetworkError::new(&other)),
         })
     }
@@ -203,10 +204,10 @@ impl Peer {
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
         let range = AppendRange::of(&request);
         match self.send_long_entry(self.encode(request)?, false).await? {
-            Prepared::Whole(request) => {
+            PreparedAppend::Ready(request) => {
                 self.appended(self.call(Kind::Append(request), timeout).await?, range)
             }
-            Prepared::Answered(result) => Ok(result),
+            PreparedAppend::Answered(result) => Ok(result),
         }
     }
 
@@ -214,7 +215,7 @@ impl Peer {
     pub(super) fn send_pipelined<'s>(
         &'s self,
         range: AppendRange,
-        request: Result<Prepared, RPCError<TypeConfig>>,
+        request: Result<PreparedAppend, RPCError<TypeConfig>>,
         permit: Option<LanePermit<'s>>,
     ) -> InFlightAppend<
         impl Future<Output = Result<AppendResult, RPCError<TypeConfig>>> + Send + Unpin,
@@ -222,8 +223,8 @@ impl Peer {
         let not_sent =
             |result| InFlightAppend::new(range.last, 0, std::future::ready(result).left_future());
         let request = match request {
-            Ok(Prepared::Whole(request)) => request,
-            Ok(Prepared::Answered(result)) => return not_sent(Ok(result)),
+            Ok(PreparedAppend::Ready(request)) => request,
+            Ok(PreparedAppend::Answered(result)) => return not_sent(Ok(result)),
             Err(error) => return not_sent(Err(error)),
         };
         let bytes = payload_bytes(&request);
@@ -250,16 +251,16 @@ impl Peer {
         InFlightAppend::new(range.last, bytes, response.right_future())
     }
 
-    pub(super) fn unexpected(&self, answer: &Kind) -> RPCError<TypeConfig> {
+    pub(super) fn unexpected(&self, reply: &Kind) -> RPCError<TypeConfig> {
         let to = self.link.to;
-        let why = format!("replica {to} answered {answer:?} to something else");
+        let why = format!("replica {to} answered {reply:?} to something else");
         RPCError::Network(NetworkError::new(&io::Error::other(why)))
     }
 }
 
 /// An append that is ready to send, or that a probe has made unnecessary.
-pub(super) enum Prepared {
-    Whole(rpc::AppendRequest),
+pub(super) enum PreparedAppend {
+    Ready(rpc::AppendRequest),
     /// The response that the replica would give.
     Answered(AppendResult),
 }
@@ -287,11 +288,11 @@ pub(super) fn pacing_failed(error: PacingError) -> RPCError<TypeConfig> {
     }
 }
 
-fn not_understood(error: WireError) -> RPCError<TypeConfig> {
+fn wire_error(error: WireError) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(&error))
 }
 
-impl Peer {
+impl ReplicaClient {
     /// Sends the files first, then the snapshot that they belong to.
     pub(super) async fn send_snapshot(
         &self,
@@ -303,7 +304,7 @@ impl Peer {
                 term: last.committed_leader_id().term,
                 index: last.index(),
             };
-            let mut travelling = Travelling::decode(&snapshot.snapshot)
+            let mut envelope = SnapshotEnvelope::decode(&snapshot.snapshot)
                 .map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
             let call = |kind| -> BoxFuture<'_, _> {
                 let message = self.message(kind, true);
@@ -311,26 +312,26 @@ impl Peer {
             };
             let sender = CatchUpSender::new(&self.link, vote.leader_id.term);
             let log = self.link.log.clone();
-            let sent = files::send(log, upto, travelling.next_offset, call, sender).await;
-            travelling.with_files = sent.map_err(|error| match error {
+            let sent = snapshot_files::send(log, upto, envelope.next_offset, call, sender).await;
+            envelope.with_files = sent.map_err(|error| match error {
                 SendError::Call(error) => self.failed(error),
                 SendError::Pacing(error) => pacing_failed(error),
                 other => RPCError::Network(NetworkError::new(&other)),
             })?;
-            snapshot.snapshot = travelling.encode();
+            snapshot.snapshot = envelope.encode();
         }
-        let request = wire::snapshot_out(vote, snapshot).map_err(not_understood)?;
+        let request = wire::encode_snapshot_request(vote, snapshot).map_err(wire_error)?;
         match self
             .call(Kind::Snapshot(request), SNAPSHOT_DEADLINE)
             .await?
         {
-            Kind::SnapshotTaken(response) => wire::vote_in(response.vote)
+            Kind::SnapshotTaken(response) => wire::decode_vote(response.vote)
                 .map(|theirs| match theirs == *vote {
                     true => theirs,
                     false => self.vote_to_adopt(theirs),
                 })
                 .map(SnapshotResponse::new)
-                .map_err(not_understood),
+                .map_err(wire_error),
             other => Err(self.unexpected(&other)),
         }
     }
@@ -354,24 +355,24 @@ impl Peer {
         self.call(kind, timeout).await
     }
 
-    pub(super) async fn ask_vote(
+    pub(super) async fn request_vote(
         &self,
         request: VoteRequest<TypeConfig>,
         pre_vote: bool,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        if let Some(obstacle) = self.candidacy.obstacle() {
-            let why = io::Error::other(obstacle);
+        if let Some(reason) = self.eligibility.ineligibility() {
+            let why = io::Error::other(reason);
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
-        let kind = Kind::Vote(wire::ask_vote_out(&request, pre_vote));
+        let kind = Kind::Vote(wire::encode_vote_request(&request, pre_vote));
         let is_first = request.vote.leader_id.term == 1 && !pre_vote;
         let response = match is_first {
             true => self.call_once_open(kind, option.soft_ttl()).await,
             false => self.call(kind, option.soft_ttl()).await,
         };
         let mut response = match response? {
-            Kind::Voted(response) => wire::voted_in(response).map_err(not_understood)?,
+            Kind::Voted(response) => wire::decode_vote_response(response).map_err(wire_error)?,
             other => return Err(self.unexpected(&other)),
         };
         if !response.vote_granted {

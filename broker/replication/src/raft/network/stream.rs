@@ -1,7 +1,7 @@
 //! Turns openraft's requests for one replica into appends. Live traffic passes unchanged. A backlog is cut to the credit that
 //! the replica's broker grants, and is sent only once probes have shown that the replica lacks it.
 
-use super::peer::{Peer, Prepared, pacing_failed};
+use super::peer::{PreparedAppend, ReplicaClient, pacing_failed};
 use crate::raft::catch_up::{CatchUpSender, CreditOutcome, PacingError, UNLIMITED_CREDIT};
 use crate::raft::flow_control::{FollowerPacing, accepted_prefix, needs_space};
 use crate::raft::pipeline::InFlightAppend;
@@ -20,7 +20,7 @@ const SMALL_BACKLOG_BYTES: usize = 16 << 10;
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 pub(super) struct AppendStream<'a, S> {
-    peer: &'a Peer,
+    peer: &'a ReplicaClient,
     requests: S,
     has_sent: bool,
     has_ended: bool,
@@ -36,7 +36,7 @@ impl<'a, S> AppendStream<'a, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    pub fn new(peer: &'a Peer, requests: S) -> Self {
+    pub fn new(peer: &'a ReplicaClient, requests: S) -> Self {
         Self {
             peer,
             requests,
@@ -75,26 +75,26 @@ where
                     Ok(request) if self.may_be_backlog(&request) => {
                         (range, Box::pin(self.pace(request)).await)
                     }
-                    live => (range, live.map(Prepared::Whole)),
+                    live => (range, live.map(PreparedAppend::Ready)),
                 }
             }
         };
         let follows = std::mem::replace(&mut self.has_sent, true);
-        if let Ok(Prepared::Whole(request)) = prepared {
-            range.last = last_id(&request).map(wire::id_in);
+        if let Ok(PreparedAppend::Ready(request)) = prepared {
+            range.last = last_id(&request).map(wire::decode_log_id);
             prepared = peer.send_long_entry(request, follows).await;
         }
         let mut permit = None;
         match &prepared {
             // An empty first request follows nothing, so it need not wait behind records.
-            Ok(Prepared::Whole(request)) if !follows && request.entries.is_empty() => {}
-            Ok(Prepared::Whole(request)) => {
+            Ok(PreparedAppend::Ready(request)) if !follows && request.entries.is_empty() => {}
+            Ok(PreparedAppend::Ready(request)) => {
                 let bytes = payload_bytes(request);
                 let is_bulk = peer.link.log.is_heavy()
                     || self.sender.is_some() && bytes > SMALL_BACKLOG_BYTES;
                 permit = Some(peer.lanes.acquire(bytes, is_bulk).await);
             }
-            Ok(Prepared::Answered(Ok(matched))) if *matched == range.last => {}
+            Ok(PreparedAppend::Answered(Ok(matched))) if *matched == range.last => {}
             _ => self.has_ended = true,
         }
         Some(
@@ -115,7 +115,7 @@ where
         })
     }
 
-    async fn pace(&mut self, request: rpc::AppendRequest) -> RpcResult<Prepared> {
+    async fn pace(&mut self, request: rpc::AppendRequest) -> RpcResult<PreparedAppend> {
         let (peer, link) = (self.peer, &self.peer.link);
         let is_full = link.progress.is_full(link.to);
         let was_rejected = is_full || link.flow.needs_credit();
@@ -128,7 +128,7 @@ where
         if self.has_sent {
             sender.check_purge().map_err(pacing_failed)?;
         } else if let Some(result) = find_held_entries(peer, &request, was_rejected).await? {
-            return Ok(Prepared::Answered(result));
+            return Ok(PreparedAppend::Answered(result));
         }
         let members = link.progress.members();
         let is_in_sync = members.is_in_sync(link.to);
@@ -138,7 +138,7 @@ where
                 sender.report_lag(members.applied);
             }
             self.sender = None;
-            return Ok(Prepared::Whole(request));
+            return Ok(PreparedAppend::Ready(request));
         }
         let bytes = payload_bytes(&request);
         sender.throttle(bytes as u64).await.map_err(pacing_failed)?;
@@ -148,15 +148,18 @@ where
         {
             sender.spend(bytes as u64);
             sender.return_credit();
-            return Ok(Prepared::Whole(request));
+            return Ok(PreparedAppend::Ready(request));
         }
         self.cut_to_credit(request).await
     }
 
     /// Waits for credit, and leaves the entries that it does not cover in `rest`.
-    async fn cut_to_credit(&mut self, mut request: rpc::AppendRequest) -> RpcResult<Prepared> {
+    async fn cut_to_credit(
+        &mut self,
+        mut request: rpc::AppendRequest,
+    ) -> RpcResult<PreparedAppend> {
         let Some(sender) = &mut self.sender else {
-            return Ok(Prepared::Whole(request));
+            return Ok(PreparedAppend::Ready(request));
         };
         sender.next_index = Some(first_index(&request));
         let final_bytes = ends_backlog(&request).then(|| payload_bytes(&request) as u64);
@@ -190,14 +193,14 @@ where
                 entries.truncate(count);
             }
         }
-        Ok(Prepared::Whole(request))
+        Ok(PreparedAppend::Ready(request))
     }
 }
 
 /// openraft finds the end of a replica's log by sending it entries, again and again. Probes give the same responses without
 /// the payloads. Returns `None` if the request must be sent.
 async fn find_held_entries(
-    peer: &Peer,
+    peer: &ReplicaClient,
     request: &rpc::AppendRequest,
     was_rejected: bool,
 ) -> RpcResult<Option<AppendResult>> {
@@ -205,7 +208,7 @@ async fn find_held_entries(
     let Some(last) = entries.len().checked_sub(1) else {
         return Ok(None);
     };
-    let held_up_to = |at: usize| Ok(Some(wire::id_in(id_of(&entries[at]))));
+    let held_up_to = |at: usize| Ok(Some(wire::decode_log_id(id_of(&entries[at]))));
     let holds = |at: usize| async move {
         Ok(peer.probe(request, Some(id_of(&entries[at]))).await? == held_up_to(at))
     };

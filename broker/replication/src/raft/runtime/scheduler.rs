@@ -63,9 +63,9 @@ struct LoadWindow {
 
 impl LoadWindow {
     /// If the turn ends the window, returns whether that was busy.
-    fn add_turn(&mut self, begun: Instant, ended: Instant, workers: u32) -> Option<bool> {
-        self.worked += ended - begun;
-        let length = ended - *self.since.get_or_insert(begun);
+    fn add_turn(&mut self, started: Instant, ended: Instant, workers: u32) -> Option<bool> {
+        self.worked += ended - started;
+        let length = ended - *self.since.get_or_insert(started);
         (length >= LOAD_WINDOW).then(|| {
             self.since = Some(ended);
             std::mem::take(&mut self.worked) * BUSY_DIVISOR >= length * workers
@@ -290,7 +290,7 @@ impl WorkerPool {
         let wake = Arc::new(Notify::new());
         let mut buffers = TurnBuffers::default();
         loop {
-            let begun = Instant::now();
+            let started = Instant::now();
             // tokio's budget is meant for one task; a turn has a limit of its own.
             let turn = async {
                 match self.0.idle_waker.get() {
@@ -300,8 +300,8 @@ impl WorkerPool {
             };
             tokio::task::coop::unconstrained(turn).await;
             let ended = Instant::now();
-            metrics::add_busy_time(metrics::Worker::Raft, ended - begun);
-            if let Some(is_busy) = self.0.load.lock().add_turn(begun, ended, workers) {
+            metrics::add_busy_time(metrics::Worker::Raft, ended - started);
+            if let Some(is_busy) = self.0.load.lock().add_turn(started, ended, workers) {
                 self.0.end_load_window(is_busy);
             }
             if self.0.try_idle(&wake) {

@@ -68,7 +68,7 @@ impl ScriptedCluster {
                 .insert("storage.checkpoint_interval_ms", "60000".into());
             let disk = &mut broker.disk_options;
             (disk.wal_file_bytes, disk.wal_budget_bytes) = (1 << 20, 16 << 20);
-            (disk.tail_budget_bytes, disk.placed_bytes_min) = (TAIL_BUDGET_BYTES, 64 << 10);
+            (disk.tail_budget_bytes, disk.bypass_bytes_min) = (TAIL_BUDGET_BYTES, 64 << 10);
         }
         world.form_cluster().expect("the step succeeds");
         Self {

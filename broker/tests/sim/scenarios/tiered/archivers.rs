@@ -3,7 +3,7 @@
 use super::CACHE_BYTES;
 use super::bucket::SimBucket;
 use crate::harness::topics::{PARTITIONS, partition_key};
-use logd::partition::{Partition, Registry};
+use logd::partition::{Partition, PartitionRegistry};
 use logd::raft::Throttle;
 use logd_proto::Uuid;
 use logd_proto::rpc::backup::UploadMode;
@@ -26,7 +26,7 @@ pub struct Archivers {
 }
 
 impl Archivers {
-    pub fn start(&self, registry: &Arc<Registry>) {
+    pub fn start(&self, registry: &Arc<PartitionRegistry>) {
         let reader = RemoteReader::new(self.bucket.directory(), CACHE_BYTES, Throttle::new(0));
         registry.set_remote_storage(Arc::new(reader));
         let limits = UploadLimits::default();
@@ -39,7 +39,7 @@ impl Archivers {
     }
 
     /// One archiver per leader epoch. It is cancelled some time after the epoch has ended.
-    async fn supervise(self, registry: Arc<Registry>, index: u32, limits: UploadLimits) {
+    async fn supervise(self, registry: Arc<PartitionRegistry>, index: u32, limits: UploadLimits) {
         loop {
             sleep(CHECK_INTERVAL).await;
             let replica = registry.get(&Uuid::from_bytes(partition_key(index).topic), 0);

@@ -1,6 +1,6 @@
 //! Tests each mistake on its own, in a cluster that is otherwise healthy.
 
-use super::super::facts::Kafka;
+use super::super::facts::KafkaMetadata;
 use super::*;
 
 const GIB: u64 = 1 << 30;
@@ -23,24 +23,24 @@ fn broker(node_id: i32) -> api::Broker {
     }
 }
 
-fn kafka() -> Kafka {
-    Kafka {
+fn kafka() -> KafkaMetadata {
+    KafkaMetadata {
         cluster: "c".into(),
         brokers: BTreeMap::from([(1, "a:9092".into()), (2, "b:9092".into())]),
         misdirected: None,
     }
 }
 
-fn well() -> Facts {
-    let kafka = Peer::Kafka(kafka());
-    let cluster = Cluster {
+fn healthy_facts() -> Facts {
+    let kafka = Endpoint::Kafka(kafka());
+    let cluster = ClusterFacts {
         brokers: vec![broker(1), broker(2)],
         clock_ahead_ms: Some(20),
         blocked: Some(api::ListBlockedTasksResponse::default()),
-        ..Cluster::default()
+        ..ClusterFacts::default()
     };
     Facts {
-        named: vec![("a:9092".into(), kafka.clone())],
+        bootstrap: vec![("a:9092".into(), kafka.clone())],
         advertised: vec![
             (1, "a:9092".into(), kafka.clone()),
             (2, "b:9092".into(), kafka),
@@ -51,47 +51,49 @@ fn well() -> Facts {
 }
 
 /// Applies a change to healthy facts, and returns the findings that are not ok.
-fn found(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, State, String)> {
-    let mut facts = well();
+fn findings_after(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, CheckState, String)> {
+    let mut facts = healthy_facts();
     change(&mut facts);
-    let all = all(&facts);
+    let all = run_all(&facts);
     assert_eq!(all.len(), 11);
     for finding in &all {
-        assert_eq!(finding.advice.is_some(), finding.state == State::Bad);
+        assert_eq!(finding.advice.is_some(), finding.state == CheckState::Bad);
     }
-    let all = all.into_iter().filter(|finding| finding.state != State::Ok);
+    let all = all
+        .into_iter()
+        .filter(|finding| finding.state != CheckState::Ok);
     all.map(|f| (f.check, f.state, f.detail)).collect()
 }
 
-fn in_cluster(change: impl FnOnce(&mut Cluster)) -> Vec<(&'static str, State, String)> {
-    found(|facts| change(facts.cluster.as_mut().unwrap()))
+fn in_cluster(change: impl FnOnce(&mut ClusterFacts)) -> Vec<(&'static str, CheckState, String)> {
+    findings_after(|facts| change(facts.cluster.as_mut().unwrap()))
 }
 
-fn bad(check: &'static str, detail: &str) -> Vec<(&'static str, State, String)> {
-    vec![(check, State::Bad, detail.to_owned())]
+fn bad(check: &'static str, detail: &str) -> Vec<(&'static str, CheckState, String)> {
+    vec![(check, CheckState::Bad, detail.to_owned())]
 }
 
-fn vitals_of(cluster: &mut Cluster) -> &mut api::Vitals {
+fn vitals_of(cluster: &mut ClusterFacts) -> &mut api::Vitals {
     cluster.brokers[1].vitals.as_mut().unwrap()
 }
 
 #[test]
-fn nothing_is_found_where_all_is_well() {
-    assert_eq!(found(|_| {}), []);
+fn a_healthy_cluster_has_no_findings() {
+    assert_eq!(findings_after(|_| {}), []);
 }
 
 #[test]
 fn an_address_without_a_broker_and_a_dead_broker() {
-    let refused = || Peer::Nobody("connection refused".into());
-    let one = found(|facts| facts.named.push(("x:1".into(), refused())));
+    let refused = || Endpoint::Unreachable("connection refused".into());
+    let one = findings_after(|facts| facts.bootstrap.push(("x:1".into(), refused())));
     assert_eq!(
         one,
         bad("brokers", "cannot connect to x:1 (connection refused)")
     );
     let dead = in_cluster(|cluster| cluster.health.dead_brokers = vec![2]);
     assert_eq!(dead, bad("brokers", "dead: 2"));
-    let none = found(|facts| {
-        facts.named = vec![("x:1".into(), refused())];
+    let none = findings_after(|facts| {
+        facts.bootstrap = vec![("x:1".into(), refused())];
         facts.advertised.clear();
         facts.cluster = Err("no broker answers".into());
     });
@@ -102,43 +104,45 @@ fn an_address_without_a_broker_and_a_dead_broker() {
     assert!(
         none[1..]
             .iter()
-            .all(|(_, state, _)| *state == State::Unknown)
+            .all(|(_, state, _)| *state == CheckState::Unknown)
     );
     assert_eq!(none.len(), 11);
 }
 
 #[test]
 fn a_wrong_port() {
-    let web = found(|facts| facts.named.push(("a:9644".into(), Peer::Web)));
+    let web = findings_after(|facts| facts.bootstrap.push(("a:9644".into(), Endpoint::Http)));
     assert_eq!(web, bad("ports", "a:9644 is a web server"));
-    let rpc = found(|facts| facts.named.push(("a:9645".into(), Peer::Operators)));
+    let rpc = findings_after(|facts| facts.bootstrap.push(("a:9645".into(), Endpoint::AdminApi)));
     assert_eq!(rpc, bad("ports", "a:9645 is the inter-broker port"));
 }
 
 #[test]
 fn tls_on_one_side() {
-    let server = found(|facts| facts.named.push(("a:9093".into(), Peer::Tls)));
+    let server = findings_after(|facts| facts.bootstrap.push(("a:9093".into(), Endpoint::Tls)));
     assert_eq!(server, bad("tls", "a:9093 expects TLS"));
     let client = in_cluster(|cluster| vitals_of(cluster).tls_client = "10.0.0.7".into());
-    let said = "a client at 10.0.0.7 speaks TLS to broker 2";
-    assert_eq!(client, bad("tls", said));
+    let detail = "a client at 10.0.0.7 speaks TLS to broker 2";
+    assert_eq!(client, bad("tls", detail));
 }
 
 #[test]
 fn an_advertised_address_that_leads_nowhere_or_elsewhere() {
-    let gone = Peer::Nobody("connection refused".into());
-    let nowhere = found(|facts| facts.advertised[1].2 = gone.clone());
-    let said = "broker 2 sends clients to b:9092: connection refused";
-    assert_eq!(nowhere, bad("addresses", said));
-    let elsewhere = found(|facts| facts.advertised[1].2 = Peer::Kafka(Kafka::default()));
-    let said = "broker 2 sends clients to b:9092: another cluster answers there";
-    assert_eq!(elsewhere, bad("addresses", said));
-    let dead = found(|facts| {
+    let gone = Endpoint::Unreachable("connection refused".into());
+    let nowhere = findings_after(|facts| facts.advertised[1].2 = gone.clone());
+    let detail = "broker 2 sends clients to b:9092: connection refused";
+    assert_eq!(nowhere, bad("addresses", detail));
+    let elsewhere =
+        findings_after(|facts| facts.advertised[1].2 = Endpoint::Kafka(KafkaMetadata::default()));
+    let detail = "broker 2 sends clients to b:9092: another cluster answers there";
+    assert_eq!(elsewhere, bad("addresses", detail));
+    let dead = findings_after(|facts| {
         facts.advertised[1].2 = gone;
         facts.cluster.as_mut().unwrap().health.dead_brokers = vec![2];
     });
     assert_eq!(dead, bad("brokers", "dead: 2"), "it is no wrong address");
-    let operators = found(|facts| facts.cluster = Err("cannot reach the admin API: a:1".into()));
+    let operators =
+        findings_after(|facts| facts.cluster = Err("cannot reach the admin API: a:1".into()));
     assert_eq!(
         operators[1],
         bad("addresses", "cannot reach the admin API: a:1")[0]
@@ -147,23 +151,23 @@ fn an_advertised_address_that_leads_nowhere_or_elsewhere() {
 
 #[test]
 fn an_advertised_address_that_leads_to_another_broker() {
-    let shared = found(|facts| facts.advertised[1].1 = "a:9092".into());
-    let said = |broker| {
+    let shared = findings_after(|facts| facts.advertised[1].1 = "a:9092".into());
+    let detail = |broker| {
         format!("broker {broker} sends clients to a:9092: another broker advertises it too")
     };
-    assert_eq!(shared, bad("addresses", &[1, 2].map(said).join("; ")));
-    let replaced = found(|facts| {
+    assert_eq!(shared, bad("addresses", &[1, 2].map(detail).join("; ")));
+    let replaced = findings_after(|facts| {
         facts.advertised[1].1 = "a:9092".into();
         facts.cluster.as_mut().unwrap().health.dead_brokers = vec![2];
     });
     assert_eq!(replaced, bad("brokers", "dead: 2"));
-    let other = Kafka {
+    let other = KafkaMetadata {
         misdirected: Some(2),
         ..kafka()
     };
-    let alias = found(|facts| facts.advertised[1].2 = Peer::Kafka(other));
-    let said = "broker 2 sends clients to b:9092: another broker answers there";
-    assert_eq!(alias, bad("addresses", said));
+    let alias = findings_after(|facts| facts.advertised[1].2 = Endpoint::Kafka(other));
+    let detail = "broker 2 sends clients to b:9092: another broker answers there";
+    assert_eq!(alias, bad("addresses", detail));
 }
 
 #[test]
@@ -171,8 +175,8 @@ fn clocks_that_differ() {
     let one = in_cluster(|cluster| cluster.brokers[1].clock_ahead_ms = Some(-90_000));
     assert_eq!(one, bad("clocks", "broker 2 is 89 s behind this machine"));
     let both = in_cluster(|cluster| cluster.clock_ahead_ms = Some(7_000));
-    let said = "broker 1 is 7 s ahead of this machine; broker 2 is 7 s ahead of this machine";
-    assert_eq!(both, bad("clocks", said));
+    let detail = "broker 1 is 7 s ahead of this machine; broker 2 is 7 s ahead of this machine";
+    assert_eq!(both, bad("clocks", detail));
 }
 
 #[test]
@@ -201,7 +205,7 @@ fn a_disk_nearly_full() {
 
 #[test]
 fn a_slow_disk_gets_no_advice_about_space() {
-    let mut cluster = Cluster::default();
+    let mut cluster = ClusterFacts::default();
     cluster.health.slow_disks = vec![1];
     cluster.disk_alarms.slow = vec![1];
     let finding = disks("disks", &cluster);
@@ -218,24 +222,24 @@ fn brokers_of_different_versions() {
 }
 
 #[test]
-fn partitions_that_are_not_served_or_not_whole() {
+fn offline_and_under_replicated_partitions() {
     let name = |partition| api::PartitionName {
         topic: "t".into(),
         partition,
     };
-    let ill = in_cluster(|cluster| {
+    let findings = in_cluster(|cluster| {
         cluster.health.leaderless = vec![name(3)];
         cluster.health.under_replicated = vec![name(0), name(1)];
     });
-    let said =
+    let detail =
         "1 partition without a leader, such as t/3; 2 partitions under-replicated, such as t/0";
-    assert_eq!(ill, bad("partitions", said));
+    assert_eq!(findings, bad("partitions", detail));
 }
 
 #[test]
 fn metadata_without_a_majority() {
-    let ill = in_cluster(|cluster| cluster.health.metadata_leaderless = true);
-    assert_eq!(ill, bad("metadata", "no majority of the voters is up"));
+    let findings = in_cluster(|cluster| cluster.health.metadata_leaderless = true);
+    assert_eq!(findings, bad("metadata", "no majority of the voters is up"));
     let few = in_cluster(|cluster| cluster.health.metadata_voters_missing = 2);
     assert_eq!(few, bad("metadata", "2 voters missing"));
 }
@@ -252,7 +256,7 @@ fn what_no_broker_reports_is_unknown() {
         .iter()
         .map(|(name, state, _)| (*name, *state))
         .collect();
-    let unknown = ["clocks", "open files", "disks"].map(|name| (name, State::Unknown));
+    let unknown = ["clocks", "open files", "disks"].map(|name| (name, CheckState::Unknown));
     assert_eq!(names, unknown);
 }
 
@@ -264,6 +268,6 @@ fn storage_is_unknown_while_a_broker_does_not_report() {
     };
     for blocked in [None, Some(partial)] {
         let found = in_cluster(|cluster| cluster.blocked = blocked);
-        assert!(matches!(found[..], [("storage", State::Unknown, _)]));
+        assert!(matches!(found[..], [("storage", CheckState::Unknown, _)]));
     }
 }

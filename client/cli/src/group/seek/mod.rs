@@ -3,12 +3,13 @@
 //! Without `--execute` nothing changes. With it, all partitions are committed together, and the
 //! output names any that failed. A group with members is never changed.
 
-mod look;
+mod inputs;
+mod offsets_file;
 mod plan;
 mod rows;
-mod saved;
 
 use clap::Args;
+use inputs::SeekTarget;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::lookup;
@@ -17,14 +18,13 @@ use logctl_common::signals::Signals;
 use logd_client_core::error::{AdminError, RefusedOffset};
 use logd_client_core::{Admin, CommittedOffset, GroupDescription};
 use logd_client_tools::inspect::destination::Destination;
-use logd_client_tools::inspect::reset::Row;
+use logd_client_tools::inspect::reset::PartitionReset;
 use logd_client_tools::inspect::times;
-use look::Target;
-use plan::Plan;
-use saved::Exported;
+use offsets_file::ExportedOffsets;
+use plan::SeekPlan;
 
-use super::narrow::Narrow;
-use super::{changing, in_use};
+use super::partition_filter::PartitionFilter;
+use super::{await_change, in_use_failure};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -56,7 +56,7 @@ pub struct Options {
     #[arg(long, requires = "to_file", conflicts_with = "skip_unknown")]
     strict: bool,
     #[command(flatten)]
-    narrow: Narrow,
+    narrow: PartitionFilter,
     /// Commit the new offsets instead of only printing the plan
     #[arg(long)]
     execute: bool,
@@ -66,7 +66,7 @@ pub struct Options {
 }
 
 impl Options {
-    fn says_where(&self) -> bool {
+    fn has_target(&self) -> bool {
         self.to.is_some() || self.to_group.is_some() || self.to_file.is_some()
     }
 }
@@ -77,37 +77,41 @@ pub(super) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     } else if options.to_latest {
         options.to = Some(Destination::End);
     }
-    let (id, narrow) = (&options.group, &options.narrow);
+    let (id, filter) = (&options.group, &options.narrow);
     // Read the file before connecting, so that an invalid file fails without any request.
-    let saved = options.to_file.as_ref();
-    let saved = saved.map(|path| saved::read(path, id)).transpose()?;
+    let file_offsets = options.to_file.as_ref();
+    let file_offsets = file_offsets
+        .map(|path| offsets_file::read(path, id))
+        .transpose()?;
     let admin = context.connect().await?.admin();
-    if options.export && !options.says_where() {
+    if options.export && !options.has_target() {
         // This contacts no partition leader, so offsets can be exported during an outage.
-        let committed = look::committed_by(&admin, id).await?;
-        let offsets = look::narrowed(committed, narrow)?;
-        context.out.show(&Exported::new(id, offsets))?;
+        let committed = inputs::require_committed(&admin, id).await?;
+        let offsets = inputs::filter_offsets(committed, filter)?;
+        context.out.show(&ExportedOffsets::new(id, offsets))?;
         return Ok(Exit::Done);
     }
     let group = admin.describe_group(id).await?;
-    if let Some(failure) = in_use(&group).filter(|_| options.execute) {
+    if let Some(failure) = in_use_failure(&group).filter(|_| options.execute) {
         return Err(failure);
     }
-    let committed = look::committed(&admin, id).await?;
+    let committed = inputs::committed(&admin, id).await?;
     let target = match (options.to, &options.to_group) {
-        (Some(destination), _) => Target::Alike(destination),
-        (None, Some(other)) => Target::Each(look::committed_by(&admin, other).await?),
-        (None, None) => Target::Each(saved.unwrap_or_default()),
+        (Some(destination), _) => SeekTarget::Uniform(destination),
+        (None, Some(other)) => {
+            SeekTarget::PerPartition(inputs::require_committed(&admin, other).await?)
+        }
+        (None, None) => SeekTarget::PerPartition(file_offsets.unwrap_or_default()),
     };
     if let Some(Destination::Time(at)) = options.to {
-        let since = times::shown(at);
+        let since = times::format_local(at);
         let note = format!("to the first records from {since} on");
         context.out.note(&note);
     }
-    let meant = look::partitions(&admin, id, narrow, &committed, &target).await?;
-    let plan = Plan {
+    let selected = inputs::partitions(&admin, id, filter, &committed, &target).await?;
+    let plan = SeekPlan {
         group: id.clone(),
-        partitions: look::rows(&admin, meant, &committed, &target).await?,
+        partitions: inputs::rows(&admin, selected, &committed, &target).await?,
     };
     if options.to_file.is_some() {
         let strict = options.strict || !options.skip_unknown;
@@ -124,11 +128,13 @@ pub(super) async fn run(context: &Context, mut options: Options) -> Result<Exit,
                 .out
                 .warn(&format!("{}/{} {why}", row.topic, row.partition));
         }
-        context.out.show(&Exported::new(id, plan.offsets()))?;
+        context
+            .out
+            .show(&ExportedOffsets::new(id, plan.offsets()))?;
         return Ok(Exit::Done);
     }
     if group.state == "Dead" && committed.is_empty() {
-        context.out.note(&would_be_new(&admin, id).await);
+        context.out.note(&new_group_note(&admin, id).await);
     }
     match options.execute && !plan.is_empty() {
         true => execute(context, &admin, plan).await,
@@ -140,14 +146,14 @@ pub(super) async fn run(context: &Context, mut options: Options) -> Result<Exit,
 async fn check_file_rows(
     context: &Context,
     admin: &Admin,
-    plan: &Plan,
+    plan: &SeekPlan,
     strict: bool,
 ) -> Result<(), Failure> {
     let mut missing = plan
         .partitions
         .iter()
         .filter(|row| row.new_offset.is_none());
-    let Some(Row {
+    let Some(PartitionReset {
         topic, partition, ..
     }) = missing.next()
     else {
@@ -173,23 +179,23 @@ async fn check_file_rows(
 }
 
 /// Returns a note that the group does not exist yet, which may be intended or a typo.
-async fn would_be_new(admin: &Admin, id: &str) -> String {
+async fn new_group_note(admin: &Admin, id: &str) -> String {
     let groups = admin.list_groups().await.unwrap_or_default();
     let new = format!("group {id:?} does not exist yet");
-    match lookup::nearest(id, groups.iter().map(|group| group.id.as_str())) {
-        Some(meant) => format!("{new}; did you mean {meant:?}?"),
+    match lookup::likely_intended(id, groups.iter().map(|group| group.id.as_str())) {
+        Some(suggestion) => format!("{new}; did you mean {suggestion:?}?"),
         None => new,
     }
 }
 
-fn show(context: &Context, group: &GroupDescription, plan: &Plan) -> Result<Exit, Failure> {
+fn show(context: &Context, group: &GroupDescription, plan: &SeekPlan) -> Result<Exit, Failure> {
     context.out.show(plan)?;
     if plan.is_empty() {
         let message = format!("no partition of group {:?} can be moved", plan.group);
         return Err(Failure::new(Exit::Failed, message));
     }
-    let note = match in_use(group) {
-        Some(Failure::Told { message, .. }) => {
+    let note = match in_use_failure(group) {
+        Some(Failure::Reported { message, .. }) => {
             format!("nothing was changed, and --execute needs an empty group: {message}")
         }
         _ => "nothing was changed; pass --execute to commit these offsets".to_owned(),
@@ -198,16 +204,20 @@ fn show(context: &Context, group: &GroupDescription, plan: &Plan) -> Result<Exit
     Ok(Exit::Done)
 }
 
-async fn execute(context: &Context, admin: &Admin, mut plan: Plan) -> Result<Exit, Failure> {
-    let moves: Vec<CommittedOffset> = plan.partitions.iter().filter_map(Row::commit).collect();
-    let change = admin.set_group_offsets(&plan.group, &moves);
+async fn execute(context: &Context, admin: &Admin, mut plan: SeekPlan) -> Result<Exit, Failure> {
+    let moves: Vec<CommittedOffset> = plan
+        .partitions
+        .iter()
+        .filter_map(PartitionReset::commit)
+        .collect();
+    let change = admin.alter_group_offsets(&plan.group, &moves);
     let refused: Vec<RefusedOffset> =
-        match changing(Signals::listen().next(), &plan.group, change).await? {
+        match await_change(Signals::listen().next(), &plan.group, change).await? {
             Ok(()) => Vec::new(),
             Err(AdminError::Offsets { refused, .. }) => refused,
-            Err(error) => return Err(super::refused(admin, &plan.group, error).await),
+            Err(error) => return Err(super::explain_rejection(admin, &plan.group, error).await),
         };
-    plan.settle(&refused);
+    plan.record_results(&refused);
     context.out.show(&plan)?;
     let moved = count((moves.len() - refused.len()) as u64, "partition");
     let note = format!("moved group {:?} in {moved}", plan.group);

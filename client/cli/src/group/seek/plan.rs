@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use logctl_common::output::{Shown, Table, or_dash};
+use logctl_common::output::{Printable, Table, or_dash};
 use logd_client_core::error::RefusedOffset;
-use logd_client_tools::inspect::reset::{Row, Status};
+use logd_client_tools::inspect::reset::{PartitionReset, ResetStatus};
 use serde::Serialize;
 
-use super::saved::Offsets;
+use super::offsets_file::Offsets;
 
 /// The planned offset change of every selected partition.
 #[derive(Debug, Serialize)]
-pub struct Plan {
+pub struct SeekPlan {
     pub group: String,
-    pub partitions: Vec<Row>,
+    pub partitions: Vec<PartitionReset>,
 }
 
-impl Plan {
+impl SeekPlan {
     /// Whether no partition can be moved.
     pub fn is_empty(&self) -> bool {
         self.partitions.iter().all(|row| row.new_offset.is_none())
@@ -30,25 +30,25 @@ impl Plan {
     }
 
     /// Marks each planned row as moved, or as failed if the broker refused it.
-    pub fn settle(&mut self, refused: &[RefusedOffset]) {
+    pub fn record_results(&mut self, refused: &[RefusedOffset]) {
         let refused = refused.iter();
         let refused = refused.map(|at| ((at.topic.as_str(), at.partition), at.code));
         let refused: BTreeMap<_, _> = refused.collect();
         let rows = self.partitions.iter_mut();
-        for row in rows.filter(|row| row.status == Status::Planned) {
+        for row in rows.filter(|row| row.status == ResetStatus::Planned) {
             row.status = match refused.get(&(row.topic.as_str(), row.partition)) {
-                None => Status::Moved,
+                None => ResetStatus::Moved,
                 Some(code) => {
                     row.new_offset = None;
                     row.note = Some(format!("not moved: {}", code.name()));
-                    Status::Failed
+                    ResetStatus::Failed
                 }
             };
         }
     }
 }
 
-impl Shown for Plan {
+impl Printable for SeekPlan {
     fn table(&self) -> String {
         let headers = [
             "TOPIC",
@@ -79,21 +79,21 @@ impl Shown for Plan {
 mod tests {
     use super::*;
     use logctl_common::output::json;
-    use logd_client_tools::inspect::reset::{Log, ResetTarget};
+    use logd_client_tools::inspect::reset::{OffsetRange, ResetTarget};
 
-    const LOG: Option<Log> = Some(Log {
+    const LOG: Option<OffsetRange> = Some(OffsetRange {
         start: 100,
         end: 200,
     });
 
-    fn row(committed: Option<i64>, wanted: ResetTarget) -> Row {
-        Row::new(("t".to_owned(), 0), committed, LOG, wanted)
+    fn row(committed: Option<i64>, target: ResetTarget) -> PartitionReset {
+        PartitionReset::new(("t".to_owned(), 0), committed, LOG, target)
     }
 
     /// Returns the new offset, and the numbers of skipped and repeated records.
-    fn seen(committed: i64, wanted: ResetTarget) -> (i64, i64, i64) {
-        let row = row(Some(committed), wanted);
-        assert_eq!(row.status, Status::Planned);
+    fn outcome(committed: i64, target: ResetTarget) -> (i64, i64, i64) {
+        let row = row(Some(committed), target);
+        assert_eq!(row.status, ResetStatus::Planned);
         (
             row.new_offset.unwrap(),
             row.skipped.unwrap(),
@@ -102,38 +102,49 @@ mod tests {
     }
 
     #[test]
-    fn what_is_skipped_and_what_comes_again_is_counted() {
-        assert_eq!(seen(150, ResetTarget::Start), (100, 0, 50));
-        assert_eq!(seen(150, ResetTarget::End), (200, 50, 0));
-        assert_eq!(seen(150, ResetTarget::At(150)), (150, 0, 0));
-        assert_eq!(seen(150, ResetTarget::By(10)), (160, 10, 0));
-        assert_eq!(seen(150, ResetTarget::By(-10)), (140, 0, 10));
-        assert_eq!(seen(150, ResetTarget::Since(Some(120))), (120, 0, 30));
+    fn skipped_and_repeated_records_are_counted() {
+        assert_eq!(outcome(150, ResetTarget::Start), (100, 0, 50));
+        assert_eq!(outcome(150, ResetTarget::End), (200, 50, 0));
+        assert_eq!(outcome(150, ResetTarget::Offset(150)), (150, 0, 0));
+        assert_eq!(outcome(150, ResetTarget::Shift(10)), (160, 10, 0));
+        assert_eq!(outcome(150, ResetTarget::Shift(-10)), (140, 0, 10));
+        assert_eq!(
+            outcome(150, ResetTarget::Timestamp(Some(120))),
+            (120, 0, 30)
+        );
         // Records that expired unread do not count as skipped.
-        assert_eq!(seen(20, ResetTarget::End), (200, 100, 0));
+        assert_eq!(outcome(20, ResetTarget::End), (200, 100, 0));
     }
 
     #[test]
-    fn nothing_leaves_the_log_and_that_is_said() {
-        for (wanted, offset, said) in [
-            (ResetTarget::At(7), 100, "begins at 100, 7 is"),
-            (ResetTarget::At(900), 200, "ends at 200, 900 is"),
-            (ResetTarget::By(-60), 100, "begins at 100, 90 is"),
-            (ResetTarget::By(i64::MAX), 200, "ends at 200"),
-            (ResetTarget::Since(None), 200, "all records are older"),
+    fn offsets_are_clamped_to_the_log_with_a_note() {
+        for (target, offset, expected_note) in [
+            (ResetTarget::Offset(7), 100, "begins at 100, 7 is"),
+            (ResetTarget::Offset(900), 200, "ends at 200, 900 is"),
+            (ResetTarget::Shift(-60), 100, "begins at 100, 90 is"),
+            (ResetTarget::Shift(i64::MAX), 200, "ends at 200"),
+            (ResetTarget::Timestamp(None), 200, "all records are older"),
         ] {
-            let row = row(Some(150), wanted);
+            let row = row(Some(150), target);
             assert_eq!(row.new_offset, Some(offset), "{row:?}");
-            assert!(row.note.as_ref().unwrap().contains(said), "{row:?}");
+            assert!(
+                row.note.as_ref().unwrap().contains(expected_note),
+                "{row:?}"
+            );
         }
         // The record arrived after the end offset was fetched.
-        assert_eq!(seen(150, ResetTarget::Since(Some(201))).0, 200);
+        assert_eq!(outcome(150, ResetTarget::Timestamp(Some(201))).0, 200);
     }
 
     #[test]
     fn an_empty_partition_has_no_older_records() {
-        let empty = Some(Log { start: 7, end: 7 });
-        let row = Row::new(("t".to_owned(), 0), None, empty, ResetTarget::Since(None));
+        let empty = Some(OffsetRange { start: 7, end: 7 });
+        let row = PartitionReset::new(
+            ("t".to_owned(), 0),
+            None,
+            empty,
+            ResetTarget::Timestamp(None),
+        );
         assert_eq!(row.new_offset, Some(7));
         assert_eq!(row.note.as_deref(), Some("the partition is empty"));
     }
@@ -142,19 +153,19 @@ mod tests {
     fn without_a_commit_there_is_nothing_to_count_from() {
         let start = row(None, ResetTarget::Start);
         assert_eq!((start.new_offset, start.repeated), (Some(100), None));
-        let by = row(None, ResetTarget::By(1));
-        assert_eq!((by.status, by.new_offset), (Status::LeftOut, None));
-        let gone = Row::new(("t".to_owned(), 0), Some(3), None, ResetTarget::End);
+        let by = row(None, ResetTarget::Shift(1));
+        assert_eq!((by.status, by.new_offset), (ResetStatus::LeftOut, None));
+        let gone = PartitionReset::new(("t".to_owned(), 0), Some(3), None, ResetTarget::End);
         assert_eq!(gone.note.as_deref(), Some("left out: does not exist"));
     }
 
     #[test]
     fn a_plan_is_a_table_and_json() {
         let partitions = vec![
-            row(Some(150), ResetTarget::By(-60)),
-            row(None, ResetTarget::By(1)),
+            row(Some(150), ResetTarget::Shift(-60)),
+            row(None, ResetTarget::Shift(1)),
         ];
-        let plan = Plan {
+        let plan = SeekPlan {
             group: "g".into(),
             partitions,
         };
@@ -171,13 +182,13 @@ t              0          -    -        -         -  left out: nothing is commit
 
     #[test]
     fn what_a_broker_refused_is_not_shown_as_moved() {
-        let other = Row::new(("t".to_owned(), 1), Some(150), LOG, ResetTarget::End);
+        let other = PartitionReset::new(("t".to_owned(), 1), Some(150), LOG, ResetTarget::End);
         let partitions = vec![
             row(Some(150), ResetTarget::End),
             other,
-            row(None, ResetTarget::By(1)),
+            row(None, ResetTarget::Shift(1)),
         ];
-        let mut plan = Plan {
+        let mut plan = SeekPlan {
             group: "g".into(),
             partitions,
         };
@@ -186,9 +197,16 @@ t              0          -    -        -         -  left out: nothing is commit
             partition: 1,
             code: logd_client_core::ErrorCode::UnknownTopicOrPartition,
         };
-        plan.settle(&[refused]);
-        let status: Vec<Status> = plan.partitions.iter().map(|row| row.status).collect();
-        assert_eq!(status, [Status::Moved, Status::Failed, Status::LeftOut]);
+        plan.record_results(&[refused]);
+        let status: Vec<ResetStatus> = plan.partitions.iter().map(|row| row.status).collect();
+        assert_eq!(
+            status,
+            [
+                ResetStatus::Moved,
+                ResetStatus::Failed,
+                ResetStatus::LeftOut
+            ]
+        );
         assert_eq!(plan.partitions[1].new_offset, None);
         assert!(!plan.is_empty());
     }

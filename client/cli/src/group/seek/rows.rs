@@ -32,23 +32,23 @@ pub struct OffsetRow {
 
 /// Where the fields of a row are.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Layout {
+struct ColumnLayout {
     group: Option<usize>,
     /// The indexes of [`COLUMNS`].
     columns: [usize; 3],
 }
 
 /// What Kafka's tools export for one group, and for several.
-const ONE_GROUP: Layout = Layout {
+const ONE_GROUP: ColumnLayout = ColumnLayout {
     group: None,
     columns: [0, 1, 2],
 };
-const SEVERAL_GROUPS: Layout = Layout {
+const SEVERAL_GROUPS: ColumnLayout = ColumnLayout {
     group: Some(0),
     columns: [1, 2, 3],
 };
 
-impl Layout {
+impl ColumnLayout {
     fn has(self, column: usize) -> bool {
         self.group == Some(column) || self.columns.contains(&column)
     }
@@ -165,15 +165,15 @@ impl CsvLine<'_> {
     }
 
     /// `None` unless this line is a header.
-    fn header_layout(&self) -> Option<Layout> {
-        let find = |wanted: &[&str]| self.names().position(|name| wanted.contains(&&*name));
+    fn header_layout(&self) -> Option<ColumnLayout> {
+        let find = |candidates: &[&str]| self.names().position(|name| candidates.contains(&&*name));
         let group = find(&GROUP_COLUMNS);
         let columns = match COLUMNS.map(|name| find(&[name])) {
             [Some(topic), Some(partition), Some(offset)] => [topic, partition, offset],
             [None, Some(1), Some(2)] if group != Some(0) => [0, 1, 2],
             _ => return None,
         };
-        Some(Layout { group, columns })
+        Some(ColumnLayout { group, columns })
     }
 
     /// Whether a headerless row starts with a group. `orders,0,1,200` does not: its offset has a
@@ -191,7 +191,11 @@ impl CsvLine<'_> {
 
     /// Rejects a value in an unknown column, because it might name the row's group or change the
     /// meaning of its offset.
-    fn check_other_columns(&self, layout: Layout, header: &CsvLine<'_>) -> Result<(), String> {
+    fn check_other_columns(
+        &self,
+        layout: ColumnLayout,
+        header: &CsvLine<'_>,
+    ) -> Result<(), String> {
         let mut others =
             (0..self.width()).filter(|at| !layout.has(*at) && !self.field(*at).is_empty());
         let is_row_number =
@@ -207,7 +211,7 @@ impl CsvLine<'_> {
         }
     }
 
-    fn row(&self, layout: Layout, header: Option<&CsvLine<'_>>) -> Result<OffsetRow, String> {
+    fn row(&self, layout: ColumnLayout, header: Option<&CsvLine<'_>>) -> Result<OffsetRow, String> {
         let [topic, partition, offset] = layout.columns.map(|column| self.field(column));
         let group = layout.group.map(|column| self.field(column));
         let width = header.map_or(layout.columns[2] + 1, CsvLine::width);

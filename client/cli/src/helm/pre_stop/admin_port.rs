@@ -6,7 +6,7 @@ use logd_client_tools::properties::http::{self, Request, SendError, StatusCode, 
 use logd_proto::rpc::admin as api;
 use url::Url;
 
-use super::turn::{Intent, Peer};
+use super::stop_order::{Peer, StopIntent};
 
 const PORT: u16 = 9644;
 
@@ -21,11 +21,11 @@ pub async fn is_serving() -> Option<bool> {
 }
 
 /// Publishes `intent`, and returns the one now in effect. The broker logs `reason` when it changes.
-pub async fn publish(intent: Intent, reason: &str) -> Result<Intent, String> {
+pub async fn publish(intent: StopIntent, reason: &str) -> Result<StopIntent, String> {
     let url = Url::parse(&format!("http://localhost:{PORT}/stopz")).expect("the URL is valid");
     let request = Request {
         method: "PUT",
-        body: format!("{}\n{reason}", intent.word()).into(),
+        body: format!("{}\n{reason}", intent.name()).into(),
         ..http::request(&url, TIMEOUT)
     };
     let mut response = http::send(&url, None, request)
@@ -38,26 +38,26 @@ pub async fn publish(intent: Intent, reason: &str) -> Result<Intent, String> {
         .text()
         .await
         .map_err(|error| format!("{url}: {error}"))?;
-    Intent::parse(text.trim()).ok_or_else(|| text.trim().to_owned())
+    StopIntent::parse(text.trim()).ok_or_else(|| text.trim().to_owned())
 }
 
-pub async fn ask(broker: &api::Broker) -> Peer {
+pub async fn fetch_peer(broker: &api::Broker) -> Peer {
     let host = broker
         .rpc_address
         .rsplit_once(':')
         .map_or("", |(host, _)| host);
     let address = format!("{host}:{PORT}");
-    let (ready, stated) = tokio::join!(
+    let (ready, published) = tokio::join!(
         probe(&address, "/readyz?in_sync", TIMEOUT),
         probe(&address, "/stopz", TIMEOUT)
     );
     Peer {
         node_id: broker.node_id,
         is_alive: broker.alive,
-        intent: match stated {
-            Ok((StatusCode::OK, line)) => Intent::parse(&line),
+        intent: match published {
+            Ok((StatusCode::OK, line)) => StopIntent::parse(&line),
             // A broker without `/stopz` has no hook. Its readiness shows when it stops.
-            Ok((StatusCode::NOT_FOUND, _)) => Some(Intent::None),
+            Ok((StatusCode::NOT_FOUND, _)) => Some(StopIntent::None),
             _ => None,
         },
         is_ready: ready.is_ok_and(|(_, line)| line == "ready"),

@@ -5,7 +5,7 @@
 //! docs/internals/rollouts.md has the design.
 
 mod admin_port;
-mod turn;
+mod stop_order;
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -19,24 +19,24 @@ use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep};
 
 use super::REQUEST_TIMEOUT;
-use super::majority::Groups;
+use super::majority::RaftGroups;
 use super::release::RPC_PORT;
-use crate::operator::{Operator, Refused};
-use turn::{Intent, Peer};
+use crate::operator::{OperatorClient, RpcError};
+use stop_order::{Peer, StopIntent};
 
 /// The minimum time between two checks. Up to as much again is added as jitter, so that two pods do
 /// not yield to each other forever.
-const PAUSE_MS: u64 = 500;
+const POLL_INTERVAL_MS: u64 = 500;
 
 /// The hooks of pods that were deleted together start within this time. If one starts later, the
 /// pods stop one at a time.
-const GATHERING: Duration = Duration::from_secs(3);
+const JOINT_DELETION_WINDOW: Duration = Duration::from_secs(3);
 
 /// The liveness probe gives up on an unresponsive broker after the same time.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longer than cluster DNS caches a name, so that a cache cannot hide an outage of DNS itself.
-const NAMELESS_MAX: Duration = Duration::from_secs(35);
+const UNRESOLVED_SERVICE_TIMEOUT: Duration = Duration::from_secs(35);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -50,10 +50,10 @@ pub struct Options {
 
 pub async fn run(options: &Options, tls: Option<Tls>) {
     let address = format!("{}.{}:{RPC_PORT}", options.pod, options.service);
-    let mut stop = Stop {
-        operator: Operator::at(vec![address], REQUEST_TIMEOUT, tls),
-        begun: Instant::now(),
-        intent: Intent::Asked,
+    let mut stop = PreStopHook {
+        operator: OperatorClient::with_addresses(vec![address], REQUEST_TIMEOUT, tls),
+        started: Instant::now(),
+        intent: StopIntent::Asked,
         node_id: 0,
         brokers: Vec::new(),
     };
@@ -62,8 +62,8 @@ pub async fn run(options: &Options, tls: Option<Tls>) {
         () = service_is_gone(&options.service) => "the brokers' Service was deleted",
     };
     let intent = match stop.intent {
-        Intent::Together => Intent::Together,
-        _ => Intent::Leaving,
+        StopIntent::Together => StopIntent::Together,
+        _ => StopIntent::Leaving,
     };
     // This is only for the log.
     drop(admin_port::publish(intent, &format!("it stops now, because {reason}")).await);
@@ -71,35 +71,37 @@ pub async fn run(options: &Options, tls: Option<Tls>) {
 
 /// Ends the wait of this pod's hook.
 pub async fn force() -> Result<(), Failure> {
-    let forced = admin_port::publish(Intent::Forced, "an operator has forced its stop").await;
+    let forced = admin_port::publish(StopIntent::Forced, "an operator has forced its stop").await;
     forced.map(drop).map_err(|why| {
         Failure::new(Exit::Failed, format!("cannot force the stop: {why}"))
             .hint("run this in the container of a pod that is terminating")
     })
 }
 
-struct Stop {
-    operator: Operator,
-    begun: Instant,
+struct PreStopHook {
+    operator: OperatorClient,
+    started: Instant,
     /// What this pod publishes while it waits.
-    intent: Intent,
+    intent: StopIntent,
     node_id: i32,
     brokers: Vec<api::Broker>,
 }
 
-impl Stop {
+impl PreStopHook {
     /// Returns why the broker may stop.
     async fn wait(&mut self) -> &'static str {
-        let (mut answered, mut obstacle) = (Instant::now(), String::new());
+        let (mut last_response, mut obstacle) = (Instant::now(), String::new());
         loop {
             match admin_port::is_serving().await {
-                Some(true) => answered = Instant::now(),
+                Some(true) => last_response = Instant::now(),
                 Some(false) => return "it serves no clients",
-                None if answered.elapsed() > SILENCE_MAX => return "it does not answer",
+                None if last_response.elapsed() > UNRESPONSIVE_TIMEOUT => {
+                    return "it does not answer";
+                }
                 None => {}
             }
             match admin_port::publish(self.intent, &obstacle).await {
-                Ok(Intent::Forced) => return "an operator has forced that",
+                Ok(StopIntent::Forced) => return "an operator has forced that",
                 Ok(_) => match self.attempt().await {
                     Ok(reason) => return reason,
                     Err(why) if why.is_empty() => {}
@@ -109,38 +111,40 @@ impl Stop {
             }
             // An attempt that failed may have published `Leaving`.
             drop(admin_port::publish(self.intent, &obstacle).await);
-            let jitter = RandomState::new().hash_one(()) % PAUSE_MS;
-            sleep(Duration::from_millis(PAUSE_MS + jitter)).await;
+            let jitter = RandomState::new().hash_one(()) % POLL_INTERVAL_MS;
+            sleep(Duration::from_millis(POLL_INTERVAL_MS + jitter)).await;
         }
     }
 
     /// Returns why the broker may stop, or as the error why it may not. The error is empty during a
     /// brief wait for other hooks.
     async fn attempt(&mut self) -> Result<&'static str, String> {
-        if self.intent == Intent::Together {
-            let have_seen = turn::all_have_seen(&self.peers().await);
+        if self.intent == StopIntent::Together {
+            let have_seen = stop_order::all_have_seen(&self.peers().await);
             return have_seen
                 .then_some("all pods were deleted")
                 .ok_or_else(String::new);
         }
         self.read_brokers().await.map_err(message)?;
         let peers = self.peers().await;
-        self.intent = turn::while_waiting(self.intent, &peers);
-        if self.intent == Intent::Together || self.begun.elapsed() < GATHERING {
+        self.intent = stop_order::next_intent(self.intent, &peers);
+        if self.intent == StopIntent::Together || self.started.elapsed() < JOINT_DELETION_WINDOW {
             return Err(String::new());
         }
         self.check(&peers).await?;
-        admin_port::publish(Intent::Leaving, "").await?;
+        admin_port::publish(StopIntent::Leaving, "").await?;
         self.read_brokers().await.map_err(message)?;
         let peers = self.peers().await;
         self.check(&peers).await?;
         Ok("every partition keeps its majority")
     }
 
-    async fn read_brokers(&mut self) -> Result<(), Refused> {
-        let own = self.operator.ask("this broker", |mut client| async move {
-            client.describe_broker(api::DescribeBrokerRequest {}).await
-        });
+    async fn read_brokers(&mut self) -> Result<(), RpcError> {
+        let own = self
+            .operator
+            .call_admin("this broker", |mut client| async move {
+                client.describe_broker(api::DescribeBrokerRequest {}).await
+            });
         self.node_id = own.await?.node_id;
         self.brokers = self.operator.cluster().await?.brokers;
         Ok(())
@@ -151,12 +155,12 @@ impl Stop {
             .brokers
             .iter()
             .filter(|broker| broker.node_id != self.node_id);
-        join_all(others.map(admin_port::ask)).await
+        join_all(others.map(admin_port::fetch_peer)).await
     }
 
     async fn check(&mut self, peers: &[Peer]) -> Result<(), String> {
-        let staying = turn::staying(peers);
-        let mut groups = Groups {
+        let staying = stop_order::staying(peers);
+        let mut groups = RaftGroups {
             brokers: self.brokers.clone(),
             partitions: Vec::new(),
         };
@@ -187,9 +191,9 @@ impl Stop {
     }
 }
 
-fn message(refused: Refused) -> String {
+fn message(refused: RpcError) -> String {
     match Failure::from(refused) {
-        Failure::Told { message, .. } => message,
+        Failure::Reported { message, .. } => message,
         other => format!("{other:?}"),
     }
 }
@@ -197,11 +201,11 @@ fn message(refused: Refused) -> String {
 /// Resolves when cluster DNS works but does not know the Service, as after `helm uninstall`. No peer will return then.
 async fn service_is_gone(service: &str) {
     let resolves = async |host: &str| lookup_host((host, RPC_PORT)).await.is_ok();
-    let mut last_doubt = Instant::now();
-    while last_doubt.elapsed() < NAMELESS_MAX {
+    let mut unresolved_since = Instant::now();
+    while unresolved_since.elapsed() < UNRESOLVED_SERVICE_TIMEOUT {
         sleep(Duration::from_secs(1)).await;
         if resolves(service).await || !resolves("kubernetes.default.svc").await {
-            last_doubt = Instant::now();
+            unresolved_since = Instant::now();
         }
     }
 }

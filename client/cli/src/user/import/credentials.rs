@@ -8,7 +8,7 @@ use logd_proto::rpc::admin::{ImportedUser, ScramCredential};
 use logd_proto::scram::Mechanism;
 
 /// These types are not `Debug`, because they hold keys.
-pub struct Change {
+pub struct CredentialChange {
     pub user: String,
     pub mechanism: Mechanism,
     /// `None` removes it.
@@ -20,7 +20,7 @@ pub struct SourceUsers {
     /// A deleted user remains, without credentials.
     users: BTreeMap<String, BTreeMap<Mechanism, ScramCredential>>,
     /// Tells the operator how recent the input is.
-    pub extent: Option<String>,
+    pub recency_note: Option<String>,
 }
 
 impl SourceUsers {
@@ -33,7 +33,7 @@ impl SourceUsers {
         self.users.entry(user.to_owned()).or_default();
     }
 
-    pub fn apply(&mut self, change: &Change) {
+    pub fn apply(&mut self, change: &CredentialChange) {
         let own = self.users.entry(change.user.clone()).or_default();
         match &change.credential {
             Some(credential) => own.insert(change.mechanism, credential.clone()),

@@ -6,13 +6,13 @@ use logd_client_tools::inspect::times;
 use logd_proto::scram::Mechanism;
 use serde_json::Value;
 
-use super::credentials::{Change, SourceUsers, credential};
+use super::credentials::{CredentialChange, SourceUsers, credential};
 
 const INCOMPLETE: &str = "records are missing or out of order: pass the whole output of kafka-dump-log.sh --cluster-metadata-decoder";
 const DAMAGED: &str = "Kafka's tool could not read all of this file: dump it again, with the tool of the cluster's version";
 
 enum Record {
-    Credential(Change),
+    Credential(CredentialChange),
     BeginTransaction,
     EndTransaction,
     AbortTransaction,
@@ -134,9 +134,9 @@ impl MetadataDump {
             .iter()
             .rev()
             .find_map(|s| s.last_timestamp)
-            .map(times::shown_in_seconds);
+            .map(times::format_local_seconds);
         let time = time.map(|time| format!(", at {time}")).unwrap_or_default();
-        users.extent = Some(format!(
+        users.recency_note = Some(format!(
             "the dump ends before offset {end}{time}; it lacks any later change"
         ));
         Ok(users)
@@ -237,7 +237,7 @@ fn parse_change(payload: &str, is_removal: bool) -> Option<Record> {
             keys,
         )?),
     };
-    Some(Record::Credential(Change {
+    Some(Record::Credential(CredentialChange {
         user: data["name"].as_str()?.to_owned(),
         mechanism,
         credential,

@@ -14,16 +14,16 @@ use std::path::PathBuf;
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Shown, Table, count};
+use logctl_common::output::{Printable, Table, count};
 use logd_proto::rpc::admin::{self as api, UserImportAction as Action};
 use serde::Serialize;
 
-use crate::operator::{Operator, Rpc};
+use crate::operator::{OperatorClient, RpcOptions};
 
 const USERS_PER_REQUEST: usize = 500;
 
 #[derive(Debug, Args)]
-pub struct Import {
+pub struct ImportOptions {
     /// The output of `kafka-dump-log.sh --cluster-metadata-decoder` for the newest snapshot and the log after it, or of
     /// `kafka-configs.sh --zookeeper HOST --describe --entity-type users`; - reads stdin
     #[arg(required = true, value_name = "FILE")]
@@ -38,11 +38,11 @@ pub struct Import {
     #[arg(long)]
     execute: bool,
     #[command(flatten)]
-    rpc: Rpc,
+    rpc: RpcOptions,
 }
 
 #[derive(Debug, Serialize)]
-struct Plan {
+struct ImportPlan {
     executed: bool,
     users: Vec<PlannedUser>,
 }
@@ -78,7 +78,7 @@ impl PlannedUser {
     }
 }
 
-impl Shown for Plan {
+impl Printable for ImportPlan {
     fn table(&self) -> String {
         let mut table = Table::new(&["USER", "MECHANISMS", "ACTION", "DETAIL"]);
         for user in &self.users {
@@ -96,12 +96,12 @@ impl Shown for Plan {
 /// The input may have no trace of a user that Kafka has deleted since an earlier import. `source` is sorted by name.
 async fn local_users_warning(
     context: &Context,
-    operator: &mut Operator,
+    operator: &mut OperatorClient,
     source: &[api::ImportedUser],
 ) -> Option<String> {
     const ADVICE: &str = "delete those that Kafka has deleted";
     const NAMED_MAX: usize = 20;
-    let listed = async { operator.kafka(context).await.ok()?.users().await.ok() };
+    let listed = async { operator.kafka(context).await.ok()?.list_users().await.ok() };
     let Some(mut local) = listed.await else {
         return Some(format!(
             "the users that exist only here could not be listed: see `logctl user list`, and {ADVICE}"
@@ -118,8 +118,8 @@ async fn local_users_warning(
         .then(|| format!("the input lacks {users} of this cluster, including {names:?}: {ADVICE}"))
 }
 
-pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
-    let Import {
+pub async fn run(context: &Context, import: ImportOptions) -> Result<Exit, Failure> {
+    let ImportOptions {
         files,
         overwrite,
         verbatim_names,
@@ -127,7 +127,7 @@ pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
         rpc,
     } = import;
     let (source, out) = (files::read(&files)?, context.out);
-    if let Some(extent) = &source.extent {
+    if let Some(extent) = &source.recency_note {
         out.note(extent);
     }
     let users = source.into_users();
@@ -142,7 +142,7 @@ pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
             "run Kafka's tool with LC_ALL=C.UTF-8, or pass --verbatim-names if the name is right",
         ));
     }
-    let (mut operator, mut results) = (Operator::new(context, rpc), Vec::new());
+    let (mut operator, mut results) = (OperatorClient::new(context, rpc), Vec::new());
     for chunk in users.chunks(USERS_PER_REQUEST) {
         let what = format!(
             "users {} to {} of {}",
@@ -156,7 +156,7 @@ pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
             execute,
         };
         let response = operator
-            .ask(&what, |mut client| async move {
+            .call_admin(&what, |mut client| async move {
                 client.import_users(request).await
             })
             .await?;
@@ -172,7 +172,7 @@ pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
         .iter()
         .zip(&results)
         .map(|(user, result)| PlannedUser::new(user, result));
-    out.show(&Plan {
+    out.show(&ImportPlan {
         executed: execute,
         users: planned.collect(),
     })?;
@@ -180,29 +180,30 @@ pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
     if let Some(warning) = local_users_warning(context, &mut operator, &users).await {
         out.warn(&warning);
     }
-    let with = |action| {
+    let count_of = |action| {
         results
             .iter()
             .filter(|result| result.action() == action)
             .count() as u64
     };
-    if with(Action::Skip) > 0 {
+    if count_of(Action::Skip) > 0 {
         out.warn(&format!(
             "skipping {} whose credentials differ from the source's",
-            count(with(Action::Skip), "user")
+            count(count_of(Action::Skip), "user")
         ));
     }
-    out.note(
-        &match (with(Action::Create) + with(Action::Overwrite), execute) {
-            (0, _) => "there is nothing to import".to_owned(),
-            (changed, true) => format!("imported {}", count(changed, "user")),
-            (changed, false) => format!(
-                "nothing was changed; --execute imports {}",
-                count(changed, "user")
-            ),
-        },
-    );
-    match with(Action::Refuse) {
+    out.note(&match (
+        count_of(Action::Create) + count_of(Action::Overwrite),
+        execute,
+    ) {
+        (0, _) => "there is nothing to import".to_owned(),
+        (changed, true) => format!("imported {}", count(changed, "user")),
+        (changed, false) => format!(
+            "nothing was changed; --execute imports {}",
+            count(changed, "user")
+        ),
+    });
+    match count_of(Action::Refuse) {
         0 => Ok(Exit::Done),
         refused => Err(Failure::new(
             Exit::Failed,

@@ -6,7 +6,7 @@ use logd_proto::scram::Mechanism;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use super::credentials::{Change, SourceUsers, credential};
+use super::credentials::{CredentialChange, SourceUsers, credential};
 
 const MALFORMED: &str = "the user's name or configuration is malformed";
 const NO_DATA: &str = "a node's path is not followed by its data";
@@ -88,7 +88,7 @@ impl ZooKeeperNodes {
                 .ok_or(MALFORMED)?;
             let keys = ["salt=", "stored_key=", "server_key="].map(field);
             let credential = Some(credential(mechanism, iterations, keys).ok_or(MALFORMED)?);
-            self.users.apply(&Change {
+            self.users.apply(&CredentialChange {
                 user: user.to_owned(),
                 mechanism,
                 credential,

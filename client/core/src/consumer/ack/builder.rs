@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::streams::{AckConsumer, PartitionStreams};
-use super::task::Options;
+use super::task::AckOptions;
 use crate::consumer::group::GroupConsumerBuilder;
 use crate::error::ConsumeError;
 use crate::retry::bounded;
@@ -16,14 +16,14 @@ const COMMIT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 #[must_use]
 pub struct AckConsumerBuilder {
     group: GroupConsumerBuilder,
-    options: Options,
+    options: AckOptions,
 }
 
 impl GroupConsumerBuilder {
     /// Switches to the acknowledgement mode, in which only records that the application has acknowledged are committed.
     pub fn acknowledged(self) -> AckConsumerBuilder {
-        let options = Options {
-            span: 10_000,
+        let options = AckOptions {
+            max_pending: 10_000,
             commit_interval: Duration::from_secs(1),
             drain_timeout: Duration::from_secs(20),
             is_merged: false,
@@ -41,7 +41,7 @@ impl AckConsumerBuilder {
     ///
     /// A handler that never finishes stalls its partition at this limit, and the other partitions continue.
     pub fn max_pending(mut self, records: usize) -> Self {
-        self.options.span = records.max(1);
+        self.options.max_pending = records.max(1);
         self
     }
 

@@ -10,7 +10,7 @@ use logd_proto::Uuid;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::window::{DeliveredRecord, Window};
+use super::window::{AckWindow, DeliveredRecord};
 use crate::consumer::options::PartitionKey;
 use crate::record::ConsumedRecord;
 use crate::retry::RetryPolicy;
@@ -30,8 +30,8 @@ pub(super) enum Ownership {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct State {
-    pub window: Window,
+pub(super) struct QueueState {
+    pub window: AckWindow,
     pub ownership: Ownership,
     /// The topic that the window's offsets belong to.
     pub topic_id: Option<Uuid>,
@@ -43,9 +43,9 @@ pub(super) struct State {
     waker: Option<Waker>,
 }
 
-impl State {
+impl QueueState {
     /// Also frees the queued records, because the application may keep the stream or a message.
-    pub fn give_up(&mut self, ownership: Ownership) {
+    pub fn release(&mut self, ownership: Ownership) {
         self.ownership = ownership;
         self.window.clear();
     }
@@ -56,32 +56,37 @@ impl State {
 }
 
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(super) struct PartitionQueue {
     pub key: PartitionKey,
-    pub span: usize,
+    pub max_pending: usize,
     retry: RetryPolicy,
     /// Tells the background task that it can resume or release the partition.
     progress: Arc<Notify>,
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
 }
 
-impl Queue {
-    pub fn new(key: PartitionKey, span: usize, retry: RetryPolicy, progress: Arc<Notify>) -> Queue {
-        Queue {
+impl PartitionQueue {
+    pub fn new(
+        key: PartitionKey,
+        max_pending: usize,
+        retry: RetryPolicy,
+        progress: Arc<Notify>,
+    ) -> PartitionQueue {
+        PartitionQueue {
             key,
-            span,
+            max_pending,
             retry,
             progress,
             state: Mutex::default(),
         }
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub fn state(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the state and wakes the stream.
-    pub fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    pub fn update<T>(&self, change: impl FnOnce(&mut QueueState) -> T) -> T {
         let mut state = self.state();
         let (result, waker) = (change(&mut state), state.waker.take());
         drop(state);
@@ -91,11 +96,11 @@ impl Queue {
 
     fn finish(&self, delivered: &DeliveredRecord, is_acknowledged: bool) {
         let mut state = self.state();
-        let was_full = state.window.is_full(self.span);
+        let was_full = state.window.is_full(self.max_pending);
         if is_acknowledged {
             state.window.acknowledge(delivered.sequence);
         } else {
-            state.window.give_back(delivered.clone());
+            state.window.requeue(delivered.clone());
             state.redeliver_at = Some(Instant::now() + self.retry.backoff(delivered.attempt));
         }
         if state.ownership == Ownership::Revoking && state.window.in_flight() == 0 {
@@ -115,7 +120,7 @@ impl Queue {
 #[must_use = "a message that is not acknowledged is delivered again"]
 pub struct Message {
     delivered: DeliveredRecord,
-    queue: Arc<Queue>,
+    queue: Arc<PartitionQueue>,
     is_acknowledged: bool,
 }
 
@@ -161,12 +166,12 @@ impl Drop for Message {
 #[derive(Debug)]
 #[must_use = "the partition is consumed only while its stream is polled"]
 pub struct PartitionStream {
-    pub(super) queue: Arc<Queue>,
+    pub(super) queue: Arc<PartitionQueue>,
     backoff: Option<Pin<Box<Sleep>>>,
 }
 
 impl PartitionStream {
-    pub(super) fn new(queue: Arc<Queue>) -> PartitionStream {
+    pub(super) fn new(queue: Arc<PartitionQueue>) -> PartitionStream {
         PartitionStream {
             queue,
             backoff: None,
@@ -207,7 +212,10 @@ impl Stream for PartitionStream {
         }
         backoff.take_if(|timer| timer.as_mut().poll(context).is_ready());
         let may_deliver = backoff.is_none() && state.has_committed_offset;
-        let Some(delivered) = may_deliver.then(|| state.window.take(queue.span)).flatten() else {
+        let Some(delivered) = may_deliver
+            .then(|| state.window.take(queue.max_pending))
+            .flatten()
+        else {
             state.waker = Some(context.waker().clone());
             return Poll::Pending;
         };

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::inbox::Inbox;
 use super::queue::{Message, PartitionStream};
-use super::task::{Options, Task};
+use super::task::{AckOptions, AckTask};
 use crate::consumer::group::GroupConsumer;
 use crate::consumer::memory::FetchMemory;
 use crate::consumer::poll_timer::PollTimer;
@@ -51,7 +51,7 @@ pub struct AckConsumer {
 }
 
 impl AckConsumer {
-    pub(super) fn start(consumer: GroupConsumer, mut options: Options) -> AckConsumer {
+    pub(super) fn start(consumer: GroupConsumer, mut options: AckOptions) -> AckConsumer {
         options.is_merged = true;
         AckConsumer {
             memory: Arc::clone(&consumer.fetcher.memory),
@@ -115,9 +115,9 @@ pub struct PartitionStreams {
 }
 
 impl PartitionStreams {
-    pub(super) fn start(consumer: GroupConsumer, options: Options) -> PartitionStreams {
+    pub(super) fn start(consumer: GroupConsumer, options: AckOptions) -> PartitionStreams {
         let (inbox, (close, closed)) = (Arc::default(), oneshot::channel());
-        let task = tokio::spawn(Task::new(consumer, options, Arc::clone(&inbox)).run(closed));
+        let task = tokio::spawn(AckTask::new(consumer, options, Arc::clone(&inbox)).run(closed));
         PartitionStreams { inbox, close, task }
     }
 

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::inbox::Inbox;
-use super::queue::{Ownership, PartitionStream, Queue};
-use crate::consumer::group::{Change, GroupConsumer, is_membership_error, result_of};
+use super::queue::{Ownership, PartitionQueue, PartitionStream};
+use crate::consumer::group::{GroupConsumer, MemberEvent, is_membership_error, join_single_task};
 use crate::consumer::options::{PartitionKey, Position, Positions};
 use crate::error::ConsumeError;
 use crate::record::ConsumedRecord;
@@ -23,8 +23,8 @@ const LOG_TARGET: &str = "logd_client::consumer::ack::task";
 const STALL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Options {
-    pub span: usize,
+pub(super) struct AckOptions {
+    pub max_pending: usize,
     pub commit_interval: Duration,
     pub drain_timeout: Duration,
     /// One stream serves all partitions, so a record of any of them keeps the application busy.
@@ -32,15 +32,15 @@ pub(super) struct Options {
 }
 
 /// The partitions' queues. Dropping them ends all streams, also if the task panics or its runtime shuts down.
-struct Queues {
-    by_key: BTreeMap<PartitionKey, Arc<Queue>>,
+struct PartitionQueues {
+    by_key: BTreeMap<PartitionKey, Arc<PartitionQueue>>,
     inbox: Arc<Inbox>,
 }
 
-impl Drop for Queues {
+impl Drop for PartitionQueues {
     fn drop(&mut self) {
         for queue in self.by_key.values() {
-            queue.update(|state| state.give_up(Ownership::Lost));
+            queue.update(|state| state.release(Ownership::Lost));
         }
         self.inbox.close();
     }
@@ -55,10 +55,10 @@ enum Revocation {
     Committing,
 }
 
-pub(super) struct Task {
+pub(super) struct AckTask {
     consumer: GroupConsumer,
-    options: Options,
-    queues: Queues,
+    options: AckOptions,
+    queues: PartitionQueues,
     progress: Arc<Notify>,
     revocation: Revocation,
     /// At most one task.
@@ -71,13 +71,13 @@ pub(super) struct Task {
     stalled: (BTreeMap<PartitionKey, i64>, Instant),
 }
 
-impl Task {
-    pub fn new(consumer: GroupConsumer, options: Options, inbox: Arc<Inbox>) -> Task {
+impl AckTask {
+    pub fn new(consumer: GroupConsumer, options: AckOptions, inbox: Arc<Inbox>) -> AckTask {
         let now = Instant::now();
-        Task {
+        AckTask {
             consumer,
             options,
-            queues: Queues {
+            queues: PartitionQueues {
                 by_key: BTreeMap::new(),
                 inbox,
             },
@@ -94,11 +94,11 @@ impl Task {
     /// Runs until `close` is sent or dropped, or the member is fenced.
     pub async fn run(mut self, mut close: oneshot::Receiver<()>) -> Result<(), ConsumeError> {
         loop {
-            let wake_at = self.on_time(Instant::now());
+            let wake_at = self.run_timers(Instant::now());
             tokio::select! {
                 biased;
                 _ = &mut close => return self.close().await,
-                (offsets, result) = result_of(&mut self.committing) => self.on_committed(offsets, result),
+                (offsets, result) = join_single_task(&mut self.committing) => self.on_committed(offsets, result),
                 () = self.progress.notified() => self.resume_fetching(),
                 change = self.consumer.step(Some(usize::MAX)), if self.poll_at.is_none() => match change {
                     Ok(Some(change)) => self.on_change(change),
@@ -117,7 +117,7 @@ impl Task {
     }
 
     /// Runs the timers that are due, and returns the next wake-up time.
-    fn on_time(&mut self, now: Instant) -> Instant {
+    fn run_timers(&mut self, now: Instant) -> Instant {
         self.poll_at.take_if(|at| *at <= now);
         if self.stalled.1 <= now {
             self.warn_of_stalls(now);
@@ -142,14 +142,14 @@ impl Task {
         wake_at
     }
 
-    fn on_change(&mut self, change: Change) {
+    fn on_change(&mut self, change: MemberEvent) {
         match change {
-            Change::Records(records) => self.enqueue(records),
-            Change::Assigned(keys) => {
+            MemberEvent::Records(records) => self.enqueue(records),
+            MemberEvent::Assigned(keys) => {
                 let streams = keys.into_iter().map(|key| {
-                    let queue = Queue::new(
+                    let queue = PartitionQueue::new(
                         key.clone(),
-                        self.options.span,
+                        self.options.max_pending,
                         self.consumer.retry_policy(),
                         Arc::clone(&self.progress),
                     );
@@ -161,7 +161,7 @@ impl Task {
                 self.queues.inbox.add(streams);
                 self.next_commit = Instant::now();
             }
-            Change::Revoked(keys) => {
+            MemberEvent::Revoked(keys) => {
                 for queue in keys.iter().filter_map(|key| self.queues.by_key.get(key)) {
                     queue.update(|state| state.ownership = Ownership::Revoking);
                 }
@@ -172,9 +172,9 @@ impl Task {
                     .min(self.consumer.rebalance_timeout() / 2);
                 self.revocation = Revocation::Draining(Instant::now() + timeout);
             }
-            Change::Lost(_) => {
+            MemberEvent::Lost(_) => {
                 for queue in std::mem::take(&mut self.queues.by_key).values() {
-                    queue.update(|state| state.give_up(Ownership::Lost));
+                    queue.update(|state| state.release(Ownership::Lost));
                 }
                 (self.revocation, self.committing) = (Revocation::None, JoinSet::new());
                 self.committed.clear();
@@ -295,7 +295,7 @@ impl Task {
         });
         for (key, queue) in revoked {
             let unfinished = queue.update(|state| {
-                state.give_up(Ownership::Released);
+                state.release(Ownership::Released);
                 state.window.in_flight()
             });
             if unfinished > 0 {
@@ -312,7 +312,7 @@ impl Task {
                 key.clone(),
                 window
                     .first_unfinished()
-                    .filter(|_| window.is_full(queue.span))?,
+                    .filter(|_| window.is_full(queue.max_pending))?,
             ))
         });
         let full: BTreeMap<_, _> = full.collect_btree();

@@ -15,7 +15,7 @@ pub(super) struct DeliveredRecord {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct AckWindow {
     /// The records of each fetch that are not delivered yet. No entry is empty.
     queued: VecDeque<(VecDeque<ConsumedRecord>, Option<Arc<Reservation>>)>,
     /// The offsets of the delivered records, from the oldest unacknowledged one on. `None` is acknowledged.
@@ -27,7 +27,7 @@ pub(super) struct Window {
     in_flight: usize,
 }
 
-impl Window {
+impl AckWindow {
     pub fn push(&mut self, records: Vec<ConsumedRecord>, memory: Option<Arc<Reservation>>) {
         if !records.is_empty() {
             self.queued.push_back((records.into(), memory));
@@ -36,10 +36,10 @@ impl Window {
 
     /// Forgets all records. Those in flight can no longer be acknowledged or returned.
     pub fn clear(&mut self) {
-        *self = Window {
+        *self = AckWindow {
             first_sequence: self.first_sequence + self.pending.len() as u64,
             in_flight: self.in_flight,
-            ..Window::default()
+            ..AckWindow::default()
         };
     }
 
@@ -56,13 +56,13 @@ impl Window {
 
     /// Delivers requeued records first, and none that lies `max_pending` records or more after the
     /// oldest unacknowledged one.
-    pub fn take(&mut self, span: usize) -> Option<DeliveredRecord> {
+    pub fn take(&mut self, max_pending: usize) -> Option<DeliveredRecord> {
         let delivered = match self.returned.pop_first() {
             Some((_, returned)) => DeliveredRecord {
                 attempt: returned.attempt.saturating_add(1),
                 ..returned
             },
-            None if self.is_full(span) => return None,
+            None if self.is_full(max_pending) => return None,
             None => {
                 let record = self.queued.front_mut()?.0.pop_front()?;
                 self.queued.pop_front_if(|(records, _)| records.is_empty());
@@ -93,7 +93,7 @@ impl Window {
         }
     }
 
-    pub fn give_back(&mut self, delivered: DeliveredRecord) {
+    pub fn requeue(&mut self, delivered: DeliveredRecord) {
         self.in_flight -= 1;
         if self.slot(delivered.sequence).is_some() {
             self.returned.insert(delivered.sequence, delivered);
@@ -114,8 +114,8 @@ impl Window {
             .map(|record| record.offset))
     }
 
-    pub fn is_full(&self, span: usize) -> bool {
-        self.pending.len() >= span
+    pub fn is_full(&self, max_pending: usize) -> bool {
+        self.pending.len() >= max_pending
     }
 
     pub fn in_flight(&self) -> usize {
@@ -140,7 +140,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_committed_offset_is_the_first_unacknowledged_one(span in 1..8usize, steps in vec((0..4u8, 0..8usize), 0..200)) {
-            let (mut window, mut held, mut unfinished) = (Window::default(), Vec::<DeliveredRecord>::new(), BTreeSet::new());
+            let (mut window, mut held, mut unfinished) = (AckWindow::default(), Vec::<DeliveredRecord>::new(), BTreeSet::new());
             let mut next_offset = 0;
             for (action, number) in steps {
                 match action {
@@ -156,14 +156,14 @@ mod tests {
                         prop_assert!(unfinished.remove(&done.record.offset), "delivered twice");
                         window.acknowledge(done.sequence);
                     }
-                    3 if number < held.len() => window.give_back(held.swap_remove(number)),
+                    3 if number < held.len() => window.requeue(held.swap_remove(number)),
                     _ => {}
                 }
                 prop_assert_eq!(window.first_unfinished(), unfinished.first().copied());
                 prop_assert_eq!(window.in_flight(), held.len());
                 prop_assert!(window.pending.len() <= span);
             }
-            held.into_iter().for_each(|delivered| window.give_back(delivered));
+            held.into_iter().for_each(|delivered| window.requeue(delivered));
             while let Some(delivered) = window.take(span) {
                 prop_assert_eq!(unfinished.pop_first(), Some(delivered.record.offset));
                 window.acknowledge(delivered.sequence);
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn an_acknowledgement_from_before_a_clear_finishes_no_newer_record() {
-        let mut window = Window::default();
+        let mut window = AckWindow::default();
         window.push(vec![record(7)], None);
         let old = window.take(9).unwrap();
         window.clear();
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn records_from_before_a_truncation_commit_none_of_their_replacements() {
-        let mut window = Window::default();
+        let mut window = AckWindow::default();
         window.push(vec![record(7), record(8)], None);
         let old = window.take(9).unwrap();
         window.truncate(5);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::config::{Config, GroupProtocol};
+use super::config::{GroupConfig, GroupProtocol};
 use super::member::GroupConsumer;
 use super::membership::Membership;
 use super::start::StartPolicy;
@@ -18,12 +18,12 @@ use crate::retry::bounded;
 #[must_use]
 pub struct GroupConsumerBuilder {
     cluster: Arc<Cluster>,
-    config: Config,
+    config: GroupConfig,
 }
 
 impl GroupConsumerBuilder {
     pub(crate) fn new(cluster: Arc<Cluster>, group: String) -> GroupConsumerBuilder {
-        let config = Config {
+        let config = GroupConfig {
             group: group.into(),
             topics: Vec::new(),
             pattern: None,
@@ -179,7 +179,7 @@ impl GroupConsumerBuilder {
     /// Skips aborted transactions and waits for open ones to end, including those with pending offset commits
     /// (`isolation.level=read_committed`). Requires Kafka 2.5 or later. The default is `read_uncommitted`.
     pub fn read_committed(mut self) -> Self {
-        self.config.fetch.committed_only = true;
+        self.config.fetch.read_committed = true;
         self
     }
 

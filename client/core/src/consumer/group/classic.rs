@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::assignment::{self, COOPERATIVE_STICKY, RANGE, Subscription};
 use super::config::{GroupProtocol, millis};
 use super::membership::{Membership, SessionEnd};
-use crate::cluster::{Cluster, cap};
+use crate::cluster::{Cluster, max_version};
 use crate::consumer::options::PartitionKey;
 use crate::error::{ConsumeError, MetadataError};
 
@@ -28,14 +28,14 @@ const HEARTBEATS_PER_SESSION: u32 = 5;
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(3);
 
 /// The number of partitions of each topic.
-type Counts = BTreeMap<String, usize>;
+type PartitionCounts = BTreeMap<String, usize>;
 
 /// The result of a rebalance.
 struct Generation {
     partitions: BTreeSet<PartitionKey>,
     subscribed: BTreeSet<String>,
     /// What the assignment was computed from. Empty unless this member is the leader.
-    counts: Counts,
+    counts: PartitionCounts,
 }
 
 pub(super) async fn run_session(membership: &Membership) -> SessionEnd {
@@ -48,7 +48,7 @@ pub(super) async fn run_session(membership: &Membership) -> SessionEnd {
         tokio::select! {
             biased;
             end = send_heartbeats(membership, &rebalance) => return end,
-            followed = follow(membership, generation, &rebalance) => if let Err(end) = followed {
+            result = run_generation(membership, generation, &rebalance) => if let Err(end) = result {
                 return end;
             },
         }
@@ -66,19 +66,23 @@ pub(super) async fn leave(membership: &Membership, member_id: &str) -> Result<()
     });
     let coordinator = &membership.offset_coordinator;
     let response = coordinator
-        .call(&request, cap::LEAVE_GROUP, membership.request_timeout())
+        .call(
+            &request,
+            max_version::LEAVE_GROUP,
+            membership.request_timeout(),
+        )
         .await?;
     coordinator.check(response.error_code)
 }
 
 /// Publishes a generation's partitions to the consumer. Returns when the member must rejoin and has
 /// released the partitions that it has to.
-async fn follow(
+async fn run_generation(
     membership: &Membership,
     generation: Generation,
     rebalance: &Notify,
 ) -> Result<(), SessionEnd> {
-    let hand_over = async |partitions, is_joined| {
+    let publish_and_wait = async |partitions, is_joined| {
         membership.publish(partitions, is_joined);
         let accepted = timeout(
             membership.config.rebalance_timeout,
@@ -88,7 +92,7 @@ async fn follow(
     };
     // Revoked partitions are assigned to their new owners in a second rebalance.
     let revokes = !membership.partitions().is_subset(&generation.partitions);
-    hand_over(generation.partitions.clone(), true).await?;
+    publish_and_wait(generation.partitions.clone(), true).await?;
     if !revokes {
         tokio::select! {
             () = rebalance.notified() => {}
@@ -96,7 +100,7 @@ async fn follow(
         }
     }
     if membership.config.protocol == GroupProtocol::Eager {
-        hand_over(BTreeSet::new(), false).await?;
+        publish_and_wait(BTreeSet::new(), false).await?;
     }
     Ok(())
 }
@@ -116,7 +120,11 @@ async fn send_heartbeats(membership: &Membership, rebalance: &Notify) -> Session
     loop {
         sleep((session_timeout / HEARTBEATS_PER_SESSION).min(HEARTBEAT_INTERVAL_MAX)).await;
         let response = coordinator
-            .call(&request, cap::NEWEST, membership.heartbeat_timeout())
+            .call(
+                &request,
+                max_version::NEWEST,
+                membership.heartbeat_timeout(),
+            )
             .await;
         let Err(error) = response.and_then(|response| coordinator.check(response.error_code))
         else {
@@ -212,7 +220,9 @@ async fn join(membership: &Membership) -> Result<Generation, ConsumeError> {
     });
     // The coordinator responds when all members have joined, or after the rebalance timeout.
     let wait = config.rebalance_timeout + membership.request_timeout();
-    let joined = coordinator.call(&request, cap::NEWEST, wait).await?;
+    let joined = coordinator
+        .call(&request, max_version::NEWEST, wait)
+        .await?;
     // MEMBER_ID_REQUIRED also carries an id.
     if !joined.member_id.is_empty() {
         membership.identity().member_id = joined.member_id.to_string();
@@ -235,7 +245,9 @@ async fn join(membership: &Membership) -> Result<Generation, ConsumeError> {
             assignments
         },
     });
-    let synced = coordinator.call(&request, cap::NEWEST, wait).await?;
+    let synced = coordinator
+        .call(&request, max_version::NEWEST, wait)
+        .await?;
     coordinator.check(synced.error_code)?;
     membership.identity().epoch = joined.generation_id;
     Ok(Generation {
@@ -249,7 +261,7 @@ async fn join(membership: &Membership) -> Result<Generation, ConsumeError> {
 async fn compute_assignments(
     membership: &Membership,
     joined: &JoinGroupResponse,
-) -> Result<(Vec<SyncGroupRequestAssignment>, Counts), ConsumeError> {
+) -> Result<(Vec<SyncGroupRequestAssignment>, PartitionCounts), ConsumeError> {
     // Static members keep their position, and so their ranges, across restarts.
     let mut members: Vec<_> = joined.members.iter().collect();
     members.sort_by_key(|&m| {
@@ -300,8 +312,11 @@ fn malformed(membership: &Membership) -> impl Fn(String) -> ConsumeError {
 
 /// A missing topic has no partitions: another member may subscribe to it, and that must not stop the group. Any other
 /// error says nothing about the partitions, which would stay unassigned.
-async fn partition_counts(cluster: &Cluster, topics: &[&str]) -> Result<Counts, MetadataError> {
-    let mut counts: Counts = topics
+async fn partition_counts(
+    cluster: &Cluster,
+    topics: &[&str],
+) -> Result<PartitionCounts, MetadataError> {
+    let mut counts: PartitionCounts = topics
         .iter()
         .map(|topic| ((*topic).to_owned(), 0))
         .collect();

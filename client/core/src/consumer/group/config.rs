@@ -24,7 +24,7 @@ pub enum GroupProtocol {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Config {
+pub(super) struct GroupConfig {
     pub group: Arc<str>,
     pub topics: Vec<String>,
     pub pattern: Option<String>,
@@ -40,7 +40,7 @@ pub(super) struct Config {
     pub fetch: FetchOptions,
 }
 
-impl Config {
+impl GroupConfig {
     /// The subscription's pattern, anchored to the whole topic name.
     pub fn compile_pattern(&self) -> Result<Option<Regex>, regex::Error> {
         let compile = |pattern: &String| {

@@ -15,16 +15,16 @@ const LOOKUP_WAIT: Duration = Duration::from_secs(1);
 
 /// Has a connection of its own, because responses come in order and a JoinGroup waits for other members.
 #[derive(Debug)]
-pub(super) struct Coordinator {
+pub(super) struct CoordinatorClient {
     group: Arc<str>,
     connections: DedicatedConnections,
     /// Kept until it fails or the cluster has another, so that a session depends on no other broker.
     addr: Arc<Mutex<Option<Arc<str>>>>,
 }
 
-impl Coordinator {
-    pub fn new(cluster: &Arc<Cluster>, group: &Arc<str>) -> Coordinator {
-        Coordinator {
+impl CoordinatorClient {
+    pub fn new(cluster: &Arc<Cluster>, group: &Arc<str>) -> CoordinatorClient {
+        CoordinatorClient {
             group: Arc::clone(group),
             connections: DedicatedConnections::new(cluster),
             addr: Arc::default(),
@@ -36,8 +36,8 @@ impl Coordinator {
     }
 
     /// The same coordinator, over another connection.
-    pub fn with_own_connection(&self) -> Coordinator {
-        Coordinator {
+    pub fn with_own_connection(&self) -> CoordinatorClient {
+        CoordinatorClient {
             group: Arc::clone(&self.group),
             connections: DedicatedConnections::new(&self.connections.cluster),
             addr: Arc::clone(&self.addr),
@@ -48,16 +48,18 @@ impl Coordinator {
         let cluster = &self.connections.cluster;
         let known = self.addr().clone();
         let addr = match known {
-            Some(addr) if cluster.lists(&addr) => addr,
+            Some(addr) if cluster.has_broker_at(&addr) => addr,
             // A deposed coordinator still accepts heartbeats, while its successor gives the partitions away.
             Some(addr) => {
-                match tokio::time::timeout(LOOKUP_WAIT, cluster.coordinator(&self.group)).await {
+                match tokio::time::timeout(LOOKUP_WAIT, cluster.group_coordinator(&self.group))
+                    .await
+                {
                     Ok(Ok(found)) => Arc::clone(self.addr().insert(found.into())),
                     _ => addr,
                 }
             }
             None => {
-                let found = cluster.coordinator(&self.group).await?;
+                let found = cluster.group_coordinator(&self.group).await?;
                 Arc::clone(self.addr().insert(found.into()))
             }
         };
@@ -68,10 +70,14 @@ impl Coordinator {
     pub async fn call<R: RequestResponsePair>(
         &self,
         request: &R,
-        cap: i16,
+        max_version: i16,
         timeout: Duration,
     ) -> Result<R::Response, ConsumeError> {
-        let response = self.connection().await?.call(request, cap, timeout).await;
+        let response = self
+            .connection()
+            .await?
+            .call(request, max_version, timeout)
+            .await;
         Ok(response.inspect_err(|_| *self.addr() = None)?)
     }
 

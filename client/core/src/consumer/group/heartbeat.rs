@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::assignment::by_topic;
 use super::config::millis;
 use super::membership::{Membership, SessionEnd};
-use crate::cluster::cap;
+use crate::cluster::max_version;
 use crate::error::ConsumeError;
 
 const LOG_TARGET: &str = "logd_client::consumer::group::heartbeat";
@@ -76,7 +76,7 @@ pub(super) async fn run_session(membership: &Membership) -> SessionEnd {
         let (is_member, silence) = (session.epoch != JOIN_EPOCH, last_success.elapsed());
         let code = error.kafka_code();
         // A crashed predecessor holds the instance id until its session expires.
-        let may_pass = error.is_retriable() || code == Some(ErrorCode::UnreleasedInstanceId);
+        let is_transient = error.is_retriable() || code == Some(ErrorCode::UnreleasedInstanceId);
         match code {
             Some(
                 ErrorCode::FencedMemberEpoch
@@ -89,7 +89,7 @@ pub(super) async fn run_session(membership: &Membership) -> SessionEnd {
             Some(ErrorCode::FencedMemberEpoch) if silence < retry.give_up_after => {
                 drop(send(membership, &request(membership, LEAVE_EPOCH)).await)
             }
-            _ if !may_pass || (!is_member && silence >= retry.give_up_after) => {
+            _ if !is_transient || (!is_member && silence >= retry.give_up_after) => {
                 return SessionEnd::Failed(error);
             }
             _ if is_member && silence > config.session_timeout.max(session.interval * 3) => {
@@ -128,7 +128,7 @@ async fn send(
 ) -> Result<ConsumerGroupHeartbeatResponse, ConsumeError> {
     let coordinator = &membership.coordinator;
     let response = coordinator
-        .call(request, cap::NEWEST, membership.heartbeat_timeout())
+        .call(request, max_version::NEWEST, membership.heartbeat_timeout())
         .await?;
     match (
         coordinator.check(response.error_code),
@@ -244,8 +244,8 @@ impl Session<'_> {
 
     /// A release is reported at once, because another member waits for it.
     async fn until_next_heartbeat(&self) {
-        let has_news = self.reported.as_ref() != Some(&self.published);
-        if has_news || !self.membership.is_accepted() {
+        let has_unreported_change = self.reported.as_ref() != Some(&self.published);
+        if has_unreported_change || !self.membership.is_accepted() {
             drop(timeout(self.interval, self.membership.until_accepted()).await);
         } else if self.published != self.target {
             sleep(self.interval.min(RESOLVE_INTERVAL)).await;

@@ -24,7 +24,7 @@ use crate::consumer::fetcher::Consumer;
 use crate::consumer::options::{PartitionKey, Position, Positions, StartAt};
 use crate::consumer::partition::FetchPosition;
 use crate::consumer::poll_timer::PollTimer;
-use crate::consumer::stream::one_by_one;
+use crate::consumer::stream::record_stream;
 use crate::error::ConsumeError;
 use crate::offsets::OffsetAt;
 use crate::record::ConsumedRecord;
@@ -53,15 +53,15 @@ pub enum GroupEvent {
 
 /// A [`GroupEvent`] with the crate's own partition keys.
 #[derive(Debug)]
-pub(in crate::consumer) enum Change {
+pub(in crate::consumer) enum MemberEvent {
     Records(Vec<ConsumedRecord>),
     Assigned(Vec<PartitionKey>),
     Revoked(Vec<PartitionKey>),
     Lost(Vec<PartitionKey>),
 }
 
-type Commit = (Positions, Result<(), ConsumeError>);
-type Loaded = (
+type CommitResult = (Positions, Result<(), ConsumeError>);
+type LoadedOffsets = (
     Vec<PartitionKey>,
     Result<BTreeMap<PartitionKey, StoredOffset>, ConsumeError>,
 );
@@ -87,10 +87,10 @@ pub struct GroupConsumer {
     /// Reported as revoked, and not yet released. Sorted.
     revoking: Vec<PartitionKey>,
     /// The committed offsets of added partitions; at most one task.
-    loading: JoinSet<Loaded>,
+    loading: JoinSet<LoadedOffsets>,
     start: StartPolicy,
     /// At most one task.
-    committing: JoinSet<Commit>,
+    committing: JoinSet<CommitResult>,
     committed: Positions,
     last_commit: Instant,
     /// Records were returned since the last commit.
@@ -151,7 +151,7 @@ impl GroupConsumer {
         limit: usize,
     ) -> Result<Vec<ConsumedRecord>, ConsumeError> {
         loop {
-            if let Some(Change::Records(records)) = self.release_and_step(Some(limit)).await? {
+            if let Some(MemberEvent::Records(records)) = self.release_and_step(Some(limit)).await? {
                 return Ok(records);
             }
         }
@@ -174,10 +174,10 @@ impl GroupConsumer {
         let limit = self.membership.config.fetch.poll_records_max;
         loop {
             return Ok(match self.release_and_step(Some(limit)).await? {
-                Some(Change::Records(records)) => GroupEvent::Records(records),
-                Some(Change::Assigned(keys)) => GroupEvent::Assigned(named(keys)),
-                Some(Change::Revoked(keys)) => GroupEvent::Revoked(named(keys)),
-                Some(Change::Lost(keys)) => GroupEvent::Lost(named(keys)),
+                Some(MemberEvent::Records(records)) => GroupEvent::Records(records),
+                Some(MemberEvent::Assigned(keys)) => GroupEvent::Assigned(named(keys)),
+                Some(MemberEvent::Revoked(keys)) => GroupEvent::Revoked(named(keys)),
+                Some(MemberEvent::Lost(keys)) => GroupEvent::Lost(named(keys)),
                 None => continue,
             });
         }
@@ -191,7 +191,7 @@ impl GroupConsumer {
     pub fn stream(
         &mut self,
     ) -> impl Stream<Item = Result<ConsumedRecord, ConsumeError>> + Send + Unpin {
-        one_by_one(self, |this| async { (this.next_batch_of(1).await, this) })
+        record_stream(self, |this| async { (this.next_batch_of(1).await, this) })
     }
 
     /// Joins the group unless already a member. [`next_batch`](GroupConsumer::next_batch) does this automatically;
@@ -329,7 +329,7 @@ impl GroupConsumer {
         let partitions: Vec<_> = self.fetcher.assigned().cloned().collect();
         let committed = offsets::fetch(&self.membership, &partitions).await?;
         self.start.is_rewinding = true;
-        self.read_from(&partitions, &committed);
+        self.seek_to_committed(&partitions, &committed);
         (*self.has_uncommitted.get_mut(), self.needs_rewind) = (false, false);
         Ok(())
     }
@@ -351,8 +351,8 @@ impl GroupConsumer {
     }
 
     /// Returns the fetch error that is currently being retried, if any.
-    pub fn trouble(&self) -> Option<&ConsumeError> {
-        self.fetcher.trouble()
+    pub fn retrying_error(&self) -> Option<&ConsumeError> {
+        self.fetcher.retrying_error()
     }
 
     /// Commits offsets if auto-commit is enabled, then leaves the group.
@@ -399,13 +399,13 @@ impl GroupConsumer {
         }
     }
 
-    /// Whether a transaction needs [`commit_within`](Self::commit_within), to add offsets or to be refused.
+    /// Whether a transaction needs [`commit_in_transaction`](Self::commit_in_transaction), to add offsets or to be refused.
     pub(crate) fn has_offsets(&self) -> bool {
         self.needs_rewind || !self.fetcher.positions().is_empty()
     }
 
     /// Like [`commit`](Self::commit), but takes effect when the transaction commits.
-    pub(crate) async fn commit_within(
+    pub(crate) async fn commit_in_transaction(
         &self,
         transactional_id: &str,
         (producer_id, epoch): (i64, i16),
@@ -430,7 +430,7 @@ impl GroupConsumer {
     }
 
     /// Commits the start positions of partitions without a committed offset, so that no successor starts later.
-    pub(crate) async fn commit_starts(&mut self) -> Result<(), ConsumeError> {
+    pub(crate) async fn commit_start_positions(&mut self) -> Result<(), ConsumeError> {
         if self.membership.config.start == Some(OffsetAt::Start) {
             return Ok(());
         }
@@ -473,7 +473,7 @@ impl GroupConsumer {
         &self,
         offsets: Positions,
         metadata: CommitMetadata,
-    ) -> impl Future<Output = Commit> + use<> {
+    ) -> impl Future<Output = CommitResult> + use<> {
         let (membership, session) = (Arc::clone(&self.membership), self.session);
         async move {
             let result = offsets::commit(&membership, session, &offsets, &metadata, None).await;
@@ -493,7 +493,7 @@ impl GroupConsumer {
     pub(in crate::consumer) async fn step(
         &mut self,
         limit: Option<usize>,
-    ) -> Result<Option<Change>, ConsumeError> {
+    ) -> Result<Option<MemberEvent>, ConsumeError> {
         if self.must_reconcile || self.assignment.has_changed().unwrap_or(false) {
             return Ok(self.reconcile());
         }
@@ -515,21 +515,21 @@ impl GroupConsumer {
         tokio::select! {
             biased;
             _ = self.assignment.changed() => self.must_reconcile = true,
-            error = result_of(&mut self.session_task) => {
+            error = join_single_task(&mut self.session_task) => {
                 self.fenced = Some(error.clone()).filter(|error| error.kafka_code() == Some(ErrorCode::FencedInstanceId));
                 return Err(error);
             }
-            (added, committed) = result_of(&mut self.loading) => {
+            (added, committed) = join_single_task(&mut self.loading) => {
                 let committed = committed.inspect_err(|_| self.must_reconcile = true)?;
-                self.read_from(&added, &committed);
+                self.seek_to_committed(&added, &committed);
                 self.is_joined = true;
                 self.report("assigned", &added);
-                return Ok(Some(Change::Assigned(added)));
+                return Ok(Some(MemberEvent::Assigned(added)));
             }
             records = self.fetcher.next_batch_of(limit.unwrap_or_default()), if limit.is_some() => {
                 let records = records?;
                 (*self.has_uncommitted.get_mut(), self.start.is_rewinding) = (true, false);
-                return Ok(Some(Change::Records(records)));
+                return Ok(Some(MemberEvent::Records(records)));
             }
             // The timer lives in this call only: between calls the caller is still processing records.
             () = tokio::time::sleep_until(next_commit), if interval.is_some() => {}
@@ -541,7 +541,7 @@ impl GroupConsumer {
     async fn release_and_step(
         &mut self,
         limit: Option<usize>,
-    ) -> Result<Option<Change>, ConsumeError> {
+    ) -> Result<Option<MemberEvent>, ConsumeError> {
         let _polling = self.poll_timer().map(PollTimer::enter);
         let interval = self.membership.config.commit_interval;
         if !self.revoking.is_empty() {
@@ -563,7 +563,7 @@ impl GroupConsumer {
     }
 
     /// Moves the fetcher's partitions one step towards the published assignment.
-    fn reconcile(&mut self) -> Option<Change> {
+    fn reconcile(&mut self) -> Option<MemberEvent> {
         let target = self.assignment.borrow_and_update().clone();
         self.must_reconcile = false;
         self.is_joined &= target.is_joined;
@@ -576,7 +576,7 @@ impl GroupConsumer {
             self.unassign(&lost);
             self.must_reconcile = true;
             self.report("lost", &lost);
-            return (!lost.is_empty()).then_some(Change::Lost(lost));
+            return (!lost.is_empty()).then_some(MemberEvent::Lost(lost));
         }
         if !self.revoking.is_empty() {
             return None;
@@ -591,7 +591,7 @@ impl GroupConsumer {
                 self.fetcher.pause(topic, *partition);
             }
             self.report("revoked", &self.revoking);
-            return Some(Change::Revoked(self.revoking.clone()));
+            return Some(MemberEvent::Revoked(self.revoking.clone()));
         }
         self.membership.accept(target.version);
         let added = target
@@ -648,7 +648,7 @@ impl GroupConsumer {
         Ok((key, position))
     }
 
-    fn read_from(
+    fn seek_to_committed(
         &mut self,
         partitions: &[PartitionKey],
         committed: &BTreeMap<PartitionKey, StoredOffset>,
@@ -670,16 +670,21 @@ impl GroupConsumer {
                         leader_epoch,
                     },
                 );
-                let state = self
-                    .fetcher
-                    .assign_in(key.clone(), StartAt::Offset(offset), topic_id);
+                let state = self.fetcher.assign_with_topic_id(
+                    key.clone(),
+                    StartAt::Offset(offset),
+                    topic_id,
+                );
                 state
                     .leader_epochs
                     .push(offset - 1, leader_epoch.unwrap_or(-1));
             } else if let Some(start) = self.start.start_of(key, topic_id) {
-                self.fetcher.assign_in(key.clone(), start, topic_id);
+                self.fetcher
+                    .assign_with_topic_id(key.clone(), start, topic_id);
             } else {
-                let state = self.fetcher.assign_in(key.clone(), StartAt::End, topic_id);
+                let state = self
+                    .fetcher
+                    .assign_with_topic_id(key.clone(), StartAt::End, topic_id);
                 state.fetch_position = FetchPosition::Missing;
             }
         }
@@ -723,11 +728,11 @@ impl GroupConsumer {
             .map_or(Ok(()), |(_, result)| result)
     }
 
-    async fn finish_commit(&mut self) -> Option<Commit> {
+    async fn finish_commit(&mut self) -> Option<CommitResult> {
         if self.committing.is_empty() {
             return None;
         }
-        let (offsets, result) = result_of(&mut self.committing).await;
+        let (offsets, result) = join_single_task(&mut self.committing).await;
         match result {
             Ok(()) => self.committed.extend(offsets.clone()),
             // The coordinator may have applied it.
@@ -750,7 +755,7 @@ impl Drop for GroupConsumer {
 }
 
 /// The result of the set's only task. Waits forever if there is none.
-pub(in crate::consumer) async fn result_of<T: 'static>(tasks: &mut JoinSet<T>) -> T {
+pub(in crate::consumer) async fn join_single_task<T: 'static>(tasks: &mut JoinSet<T>) -> T {
     let done = tasks.join_next().await;
     match done.map(|done| done.map_err(JoinError::try_into_panic)) {
         Some(Ok(done)) => done,

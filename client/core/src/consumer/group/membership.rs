@@ -8,8 +8,8 @@ use logd_proto::StrBytes;
 use regex::Regex;
 use tokio::sync::watch;
 
-use super::config::{Config, GroupProtocol};
-use super::coordinator::Coordinator;
+use super::config::{GroupConfig, GroupProtocol};
+use super::coordinator::CoordinatorClient;
 use crate::cluster::Cluster;
 use crate::consumer::options::PartitionKey;
 use crate::consumer::poll_timer::PollTimer;
@@ -53,13 +53,13 @@ pub(super) enum SessionEnd {
 #[derive(Debug)]
 pub(super) struct Membership {
     pub cluster: Arc<Cluster>,
-    pub config: Config,
+    pub config: GroupConfig,
     pub pattern: Option<Regex>,
     pub poll_timer: Option<PollTimer>,
     /// For joins and heartbeats.
-    pub coordinator: Coordinator,
+    pub coordinator: CoordinatorClient,
     /// For offsets and for leaving, which must not wait behind a join.
-    pub offset_coordinator: Coordinator,
+    pub offset_coordinator: CoordinatorClient,
     identity: Mutex<Identity>,
     assignment: watch::Sender<Assignment>,
     /// The consumer reads no partition outside the assignment of this version.
@@ -69,7 +69,7 @@ pub(super) struct Membership {
 impl Membership {
     pub fn new(
         cluster: Arc<Cluster>,
-        config: Config,
+        config: GroupConfig,
         pattern: Option<Regex>,
     ) -> Result<Membership, ConsumeError> {
         let member_id = match config.protocol {
@@ -80,7 +80,7 @@ impl Membership {
             })?,
             _ => String::new(),
         };
-        let coordinator = Coordinator::new(&cluster, &config.group);
+        let coordinator = CoordinatorClient::new(&cluster, &config.group);
         Ok(Membership {
             poll_timer: config.max_poll_interval.map(PollTimer::new),
             offset_coordinator: coordinator.with_own_connection(),

@@ -18,6 +18,6 @@ mod start;
 
 pub use builder::GroupConsumerBuilder;
 pub use config::GroupProtocol;
-pub(super) use member::{Change, result_of};
 pub use member::{GroupConsumer, GroupEvent};
+pub(super) use member::{MemberEvent, join_single_task};
 pub(crate) use offsets::is_membership_error;

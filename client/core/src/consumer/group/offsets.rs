@@ -19,7 +19,7 @@ use tracing::Instrument;
 use super::assignment::by_topic;
 use super::config::GroupProtocol;
 use super::membership::{Identity, Membership};
-use crate::cluster::cap;
+use crate::cluster::max_version;
 use crate::consumer::options::{PartitionKey, Position, Positions};
 use crate::error::ConsumeError;
 use crate::telemetry;
@@ -116,7 +116,7 @@ async fn commit_with_retries(
             None => send(membership, identity, &offsets, metadata).await,
         };
         let Err(error) = sent else { break };
-        let may_pass = match error.kafka_code() {
+        let is_transient = match error.kafka_code() {
             // The partitions stay with this member through a rebalance, so the next epoch may commit them.
             Some(
                 ErrorCode::StaleMemberEpoch
@@ -134,7 +134,7 @@ async fn commit_with_retries(
         };
         failures += 1;
         let backoff = retry.backoff(failures);
-        if !may_pass || Instant::now() + backoff >= deadline {
+        if !is_transient || Instant::now() + backoff >= deadline {
             return Err(error);
         }
         sleep(backoff).await;
@@ -145,8 +145,8 @@ async fn commit_with_retries(
 async fn commits_by_id(membership: &Membership) -> bool {
     let connection = membership.offset_coordinator.connection().await;
     connection.is_ok_and(|open| {
-        open.version(ApiKey::OffsetCommit, cap::NEWEST)
-            .is_ok_and(|version| version >= cap::OFFSET_COMMIT_BY_ID)
+        open.version(ApiKey::OffsetCommit, max_version::NEWEST)
+            .is_ok_and(|version| version >= max_version::OFFSET_COMMIT_BY_ID)
     })
 }
 
@@ -214,13 +214,13 @@ async fn send(
         topics: topics.collect(),
     });
     // By id, an offset cannot end up in a recreated topic.
-    let cap = match offsets.values().all(|at| at.topic_id.is_some()) {
-        true => cap::OFFSET_COMMIT_BY_ID,
-        false => cap::OFFSET_COMMIT,
+    let version = match offsets.values().all(|at| at.topic_id.is_some()) {
+        true => max_version::OFFSET_COMMIT_BY_ID,
+        false => max_version::OFFSET_COMMIT,
     };
     let coordinator = &membership.offset_coordinator;
     let response = coordinator
-        .call(&request, cap, membership.request_timeout())
+        .call(&request, version, membership.request_timeout())
         .await?;
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.try_for_each(|partition| coordinator.check(partition.error_code))
@@ -260,7 +260,7 @@ async fn send_transactional(
     let response = coordinator
         .call(
             &request,
-            cap::TXN_OFFSET_COMMIT,
+            max_version::TXN_OFFSET_COMMIT,
             membership.request_timeout(),
         )
         .await?;
@@ -307,11 +307,15 @@ async fn fetch_once(
     let request = message!(OffsetFetchRequest {
         group_id: membership.group_id(),
         topics: Some(topics.collect()),
-        require_stable: membership.config.fetch.committed_only,
+        require_stable: membership.config.fetch.read_committed,
     });
     let coordinator = &membership.offset_coordinator;
     let response = coordinator
-        .call(&request, cap::OFFSET_FETCH, membership.request_timeout())
+        .call(
+            &request,
+            max_version::OFFSET_FETCH,
+            membership.request_timeout(),
+        )
         .await?;
     coordinator.check(response.error_code)?;
     let mut committed = BTreeMap::new();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 
-use super::config::Config;
+use super::config::GroupConfig;
 use crate::cluster::{Cluster, topic_info};
 use crate::consumer::options::{PartitionKey, Position, Positions, StartAt};
 use crate::error::ConsumeError;
@@ -27,7 +27,10 @@ pub(super) struct StartPolicy {
 
 impl StartPolicy {
     /// Also checks that the topics exist, so that a misspelt name is an error and not an idle consumer.
-    pub async fn new(cluster: &Arc<Cluster>, config: &Config) -> Result<StartPolicy, ConsumeError> {
+    pub async fn new(
+        cluster: &Arc<Cluster>,
+        config: &GroupConfig,
+    ) -> Result<StartPolicy, ConsumeError> {
         let mut initial_topics = HashMap::new();
         for topic in &config.topics {
             let info = cluster.await_topic(topic).await?;

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::session::{self, MemberContext, Partitions};
-use crate::cluster::{DedicatedConnections, cap};
+use crate::cluster::{DedicatedConnections, max_version};
 use crate::error::{ConsumeError, MetadataError, RequestError};
 
 const LOG_TARGET: &str = "logd_client::consumer::share::member";
@@ -82,7 +82,7 @@ impl Member<'_> {
     async fn warn_of_missing_topics(&self) {
         for topic in &self.topics {
             if let Err(error @ MetadataError::UnknownTopic { .. }) =
-                self.context.cluster.topic_now(topic).await
+                self.context.cluster.fetch_topic(topic).await
             {
                 tracing::warn!(target: LOG_TARGET, group = %self.context.group, %error, "waiting for the topic to be created");
             }
@@ -130,10 +130,10 @@ impl Member<'_> {
             ..
         } = self.context;
         // A deposed coordinator still accepts heartbeats.
-        coordinator.take_if(|address| !cluster.lists(address));
+        coordinator.take_if(|address| !cluster.has_broker_at(address));
         let address = match coordinator {
             Some(address) => address,
-            None => coordinator.insert(cluster.coordinator(group).await?),
+            None => coordinator.insert(cluster.group_coordinator(group).await?),
         };
         // With the subscription, a response has the assignment even if an earlier one was lost.
         let request = message!(ShareGroupHeartbeatRequest {
@@ -146,7 +146,11 @@ impl Member<'_> {
             .connection_to(address, self.connections.purpose)
             .await?;
         let response = connection
-            .call(&request, cap::NEWEST, cluster.settings.request_timeout)
+            .call(
+                &request,
+                max_version::NEWEST,
+                cluster.settings.request_timeout,
+            )
             .await?;
         let code = ErrorCode::from_code(response.error_code);
         if !code.is_none() {

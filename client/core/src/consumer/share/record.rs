@@ -30,7 +30,7 @@ pub(super) struct Acknowledgement {
     pub confirm: Option<oneshot::Sender<ErrorCode>>,
     /// The most acknowledgements of its partition that may be sent in one request with it, itself
     /// included.
-    pub together_max: usize,
+    pub batch_size_max: usize,
 }
 
 /// A record that is locked for this consumer. Dropping it releases it.
@@ -89,7 +89,7 @@ impl ShareRecord {
                 offset: self.offset,
                 kind,
                 confirm: Some(confirm),
-                together_max: usize::MAX,
+                batch_size_max: usize::MAX,
             }));
             // A message that races with the session's end stays queued while any record holds a sender.
             if session.is_closed() {

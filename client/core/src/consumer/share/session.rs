@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use super::prefetch::{FetchGrant, IDLE_WAIT, Prefetch};
 use super::record::{AcknowledgeType, Acknowledgement, ShareRecord};
 use super::unpack::unpack;
-use crate::cluster::{Cluster, DedicatedConnections, cap};
+use crate::cluster::{Cluster, DedicatedConnections, max_version};
 use crate::connection::Connection;
 use crate::error::ConsumeError;
 use crate::record::ConsumedRecord;
@@ -152,8 +152,8 @@ impl Session<'_> {
         let mut demand = self.context.prefetch.subscribe();
         loop {
             let is_closing = *self.context.is_closing.borrow();
-            let wanted = assigned.borrow_and_update().clone();
-            let is_active = !wanted.is_empty() && !is_closing;
+            let target = assigned.borrow_and_update().clone();
+            let is_active = !target.is_empty() && !is_closing;
             if is_active && self.epoch == 0 {
                 // An unreachable broker must not hold a grant.
                 self.connection().await?;
@@ -170,7 +170,7 @@ impl Session<'_> {
                 self.context.withdraw(self.broker);
             }
             if grant.is_some() || !self.pending.is_empty() {
-                self.exchange(wanted, grant.unwrap_or_default()).await?;
+                self.exchange(target, grant.unwrap_or_default()).await?;
             } else if is_closing {
                 if self.epoch > 0 {
                     self.epoch = FINAL_EPOCH;
@@ -199,15 +199,16 @@ impl Session<'_> {
     /// One ShareFetch, which carries the pending acknowledgements.
     async fn exchange(
         &mut self,
-        wanted: Partitions,
+        target: Partitions,
         grant: FetchGrant,
     ) -> Result<(), ConsumeError> {
         let sent = take_distinct(&mut self.pending);
-        let request = self.request(&wanted, &sent, grant);
+        let request = self.request(&target, &sent, grant);
         let connection = self.connection().await?;
         let request_timeout = self.context.cluster.settings.request_timeout + IDLE_WAIT;
         let sent_at = Instant::now();
-        let mut call = std::pin::pin!(connection.call(&request, cap::NEWEST, request_timeout));
+        let mut call =
+            std::pin::pin!(connection.call(&request, max_version::NEWEST, request_timeout));
         let response = match timeout(GRANT_TIMEOUT, &mut call).await {
             Ok(response) => response?,
             Err(_) => {
@@ -220,7 +221,7 @@ impl Session<'_> {
             let group = self.context.group.clone();
             return Err(ConsumeError::Group { group, code });
         }
-        (self.partitions, self.epoch) = (wanted, self.epoch.checked_add(1).unwrap_or(1));
+        (self.partitions, self.epoch) = (target, self.epoch.checked_add(1).unwrap_or(1));
         self.pending.splice(..0, confirm(sent, &response));
         self.deliver(response, sent_at).await;
         Ok(())
@@ -228,11 +229,11 @@ impl Session<'_> {
 
     fn request(
         &self,
-        wanted: &Partitions,
+        target: &Partitions,
         sent: &[Acknowledgement],
         grant: FetchGrant,
     ) -> ShareFetchRequest {
-        let added = wanted.keys().filter(|id| !self.partitions.contains_key(id));
+        let added = target.keys().filter(|id| !self.partitions.contains_key(id));
         let mut named: BTreeMap<_, Vec<AcknowledgementBatch>> =
             added.map(|id| (*id, Vec::new())).collect_btree();
         for Acknowledgement {
@@ -262,7 +263,7 @@ impl Session<'_> {
             .partitions
             .keys()
             .chain(named.keys())
-            .filter(|id| !wanted.contains_key(id));
+            .filter(|id| !target.contains_key(id));
         let forgotten = forgotten.map(|&(topic_id, index)| {
             message!(ForgottenTopic {
                 topic_id,
@@ -417,7 +418,7 @@ impl Session<'_> {
                         offset,
                         kind: unpacked.missing(),
                         confirm: None,
-                        together_max: usize::MAX,
+                        batch_size_max: usize::MAX,
                     }),
                 }
             }
@@ -444,15 +445,15 @@ fn renews(acknowledgements: &[Acknowledgement]) -> bool {
 /// Sorts the acknowledgements of one request. A second one for the same record stays for the next.
 fn take_distinct(pending: &mut Vec<Acknowledgement>) -> Vec<Acknowledgement> {
     pending.sort_by_key(|a| (a.partition, a.offset));
-    let (mut previous, mut room) = (None, 0);
+    let (mut previous, mut capacity) = (None, 0);
     let is_taken = |a: &mut Acknowledgement| {
         let before = previous.replace((a.partition, a.offset));
         if before.is_none_or(|(partition, _)| partition != a.partition) {
-            room = usize::MAX;
+            capacity = usize::MAX;
         }
-        room = room.min(a.together_max);
-        let is_taken = room > 0 && before != previous;
-        room -= usize::from(is_taken);
+        capacity = capacity.min(a.batch_size_max);
+        let is_taken = capacity > 0 && before != previous;
+        capacity -= usize::from(is_taken);
         is_taken
     };
     pending.extract_if(.., is_taken).collect()
@@ -479,10 +480,10 @@ fn confirm(sent: Vec<Acknowledgement>, response: &ShareFetchResponse) -> Vec<Ack
             .get(partition)
             .copied()
             .unwrap_or(ErrorCode::InvalidRecordState);
-        let together_max = counts.get(partition).map_or(0, |count| count / 2);
-        if code == ErrorCode::InvalidRecordState && together_max > 0 {
+        let batch_size_max = counts.get(partition).map_or(0, |count| count / 2);
+        if code == ErrorCode::InvalidRecordState && batch_size_max > 0 {
             return Some(Acknowledgement {
-                together_max,
+                batch_size_max,
                 ..acknowledgement
             });
         }

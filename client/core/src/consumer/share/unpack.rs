@@ -71,8 +71,12 @@ pub(super) fn unpack(data: &PartitionData, topic: &Arc<str>, bytes_max: usize) -
                 for record in records.iter().filter(|_| !header.attributes.is_control()) {
                     let record = record?;
                     if is_acquired(record.offset) {
-                        let mut consumed =
-                            ConsumedRecord::of(&record, records, topic, data.partition_index);
+                        let mut consumed = ConsumedRecord::from_batch(
+                            &record,
+                            records,
+                            topic,
+                            data.partition_index,
+                        );
                         if is_compressed && !is_whole {
                             copy_contents(&mut consumed);
                         }

@@ -1,8 +1,8 @@
 //! Tests of consumers and group members against a mock cluster with injected faults.
 
 mod groups;
+mod mock_cluster;
 mod reading;
-mod world;
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::error::ConsumeError;
 use crate::record::ConsumedRecord;
 
 /// Only keeps a broken test from hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a test waits to see that something does not happen. On a slow machine that proves less,
 /// but does not fail.
-const A_WHILE: Duration = Duration::from_millis(200);
+const QUIET_PERIOD: Duration = Duration::from_millis(200);
 
 pub(super) fn record(offset: i64) -> ConsumedRecord {
     ConsumedRecord {
@@ -28,14 +28,14 @@ pub(super) fn record(offset: i64) -> ConsumedRecord {
     }
 }
 
-async fn soon<T>(task: impl Future<Output = T>) -> T {
-    let done = tokio::time::timeout(PATIENCE, task).await;
+async fn with_timeout<T>(task: impl Future<Output = T>) -> T {
+    let done = tokio::time::timeout(TEST_TIMEOUT, task).await;
     done.expect("it is done in time")
 }
 
 /// The offsets of the next records.
 async fn read(next: impl Future<Output = Result<Vec<ConsumedRecord>, ConsumeError>>) -> Vec<i64> {
-    let records = soon(next).await.expect("records");
+    let records = with_timeout(next).await.expect("records");
     records.iter().map(|record| record.offset).collect()
 }
 
@@ -45,8 +45,8 @@ macro_rules! insist {
     ($next:expr) => {
         async {
             loop {
-                let patience = std::time::Duration::from_millis(20);
-                if let Ok(done) = tokio::time::timeout(patience, $next).await {
+                let timeout = std::time::Duration::from_millis(20);
+                if let Ok(done) = tokio::time::timeout(timeout, $next).await {
                     break done;
                 }
             }

@@ -228,7 +228,7 @@ impl<'de> Visitor<'de> for Datum<'_> {
             return Err(Error::custom("a union is not expected"));
         };
         let types = self.types;
-        let (index, value) = union.variant_seed(Branch { types, branches })?;
+        let (index, value) = union.variant_seed(BranchSelector { types, branches })?;
         if !is_tagged || matches!(types[index].kind, Kind::Null) {
             return value.newtype_variant_seed(self.inner(index));
         }
@@ -242,12 +242,12 @@ impl<'de> Visitor<'de> for Datum<'_> {
 }
 
 /// Finds the type of a union's value by its label.
-struct Branch<'a> {
+struct BranchSelector<'a> {
     types: &'a [Type],
     branches: &'a [usize],
 }
 
-impl<'de> DeserializeSeed<'de> for Branch<'_> {
+impl<'de> DeserializeSeed<'de> for BranchSelector<'_> {
     type Value = usize;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<usize, D::Error> {
@@ -255,7 +255,7 @@ impl<'de> DeserializeSeed<'de> for Branch<'_> {
     }
 }
 
-impl Visitor<'_> for Branch<'_> {
+impl Visitor<'_> for BranchSelector<'_> {
     type Value = usize;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

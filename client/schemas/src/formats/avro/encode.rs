@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use super::super::decimal::{Decimal, whole_float};
 use super::super::json::{self, Json};
 use super::schema::{AvroSchema, DecimalType, Field, Kind, Type};
-use super::time::Time;
+use super::time::TimeType;
 use crate::conversion::{AvroJson, Framing, Rejection};
 use crate::limits::{DEPTH_MAX, ENCODED_VALUES_MAX, JSON_BYTES_MAX};
 
@@ -30,7 +30,11 @@ pub(in crate::formats) fn encode(
     let write = |form, out: &mut Vec<u8>| write_root(schema, &json, form, framing, out);
     let start = out.len();
     let written = write(form.unwrap_or(AvroJson::Logctl), out);
-    if form.is_some() || written.as_ref().is_ok_and(|signs| !signs.are_doubtful()) {
+    if form.is_some()
+        || written
+            .as_ref()
+            .is_ok_and(|signals| !signals.is_ambiguous())
+    {
         return Ok(written.map(drop)?);
     }
     let mut standard = Vec::new();
@@ -54,15 +58,15 @@ fn write_root(
     form: AvroJson,
     framing: Framing,
     out: &mut Vec<u8>,
-) -> Result<Signs, String> {
-    let mut writer = Writer {
+) -> Result<AmbiguitySignals, String> {
+    let mut writer = AvroWriter {
         types: &schema.types,
         is_standard: form == AvroJson::Standard,
         out,
         steps: 0,
         refused_floats: 0,
         exceeded: None,
-        signs: Signs::default(),
+        signals: AmbiguitySignals::default(),
     };
     if let (
         Kind::Bytes {
@@ -72,14 +76,14 @@ fn write_root(
         Framing::Prefixed,
     ) = (&schema.types[0].kind, framing)
     {
-        let bytes = writer.binary(json, None, *decimal, Context::default())?;
+        let bytes = writer.binary(json, None, *decimal, WriteContext::default())?;
         writer.out.extend(bytes);
-        return Ok(writer.signs);
+        return Ok(writer.signals);
     }
-    let written = writer.write(0, json, Context::default());
+    let written = writer.write(0, json, WriteContext::default());
     match (writer.exceeded, written) {
         (Some(limit), _) => Err(limit),
-        (None, Ok(())) => Ok(writer.signs),
+        (None, Ok(())) => Ok(writer.signals),
         (None, Err(Mismatch { path, why })) if path.is_empty() => Err(why),
         (None, Err(Mismatch { path, why })) => Err(format!("at {path}: {why}")),
     }
@@ -88,7 +92,7 @@ fn write_root(
 /// Evidence, collected while reading JSON in logctl's form, that it may be in the standard form
 /// instead.
 #[derive(Clone, Copy, Default)]
-struct Signs {
+struct AmbiguitySignals {
     /// A string or a union that the standard form may read as another value.
     has_ambiguous_value: bool,
     /// A decimal with a point and all digits of its scale, as decoding writes it. The bytes of
@@ -99,8 +103,8 @@ struct Signs {
     has_optional_tag: bool,
 }
 
-impl Signs {
-    fn are_doubtful(self) -> bool {
+impl AmbiguitySignals {
+    fn is_ambiguous(self) -> bool {
         self.has_ambiguous_value || (self.has_printed_decimal && self.has_optional_tag)
     }
 }
@@ -126,7 +130,7 @@ impl From<String> for Mismatch {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Context {
+struct WriteContext {
     /// The nesting depth, which also counts unions.
     depth: usize,
     /// A schema's default has bytes as Latin-1, also those of a decimal.
@@ -135,21 +139,26 @@ struct Context {
     is_strict: bool,
 }
 
-struct Writer<'a> {
+struct AvroWriter<'a> {
     types: &'a [Type],
     /// Whether the JSON is [`AvroJson::Standard`].
     is_standard: bool,
     out: &'a mut Vec<u8>,
     steps: usize,
-    /// How often an integer was refused only because of [`Context::is_strict`].
+    /// How often an integer was refused only because of [`WriteContext::is_strict`].
     refused_floats: usize,
     /// Once a limit is exceeded, no other branch of a union is tried.
     exceeded: Option<String>,
-    signs: Signs,
+    signals: AmbiguitySignals,
 }
 
-impl Writer<'_> {
-    fn write(&mut self, index: usize, json: &Json, mut context: Context) -> Result<(), Mismatch> {
+impl AvroWriter<'_> {
+    fn write(
+        &mut self,
+        index: usize,
+        json: &Json,
+        mut context: WriteContext,
+    ) -> Result<(), Mismatch> {
         context.depth += 1;
         self.check_limits(context.depth)?;
         let expected = &self.types[index];
@@ -221,7 +230,7 @@ impl Writer<'_> {
                     branches,
                     *is_tagged,
                     json,
-                    Context {
+                    WriteContext {
                         is_strict,
                         ..context
                     },
@@ -239,7 +248,12 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn integer(&mut self, json: &Json, time: Option<Time>, context: Context) -> Option<i64> {
+    fn integer(
+        &mut self,
+        json: &Json,
+        time: Option<TimeType>,
+        context: WriteContext,
+    ) -> Option<i64> {
         match json {
             Json::Number(digits) => digits.parse().ok().or_else(|| {
                 let number = whole_float(digits)?;
@@ -270,7 +284,7 @@ impl Writer<'_> {
         &mut self,
         fields: &[Field],
         entries: &[(String, Json)],
-        context: Context,
+        context: WriteContext,
     ) -> Result<(), Mismatch> {
         let mut values = vec![None; fields.len()];
         for (name, value) in entries {
@@ -285,7 +299,7 @@ impl Writer<'_> {
             let is_default = context.is_default || value.is_none();
             let value = value.or(field.default.as_ref());
             let value = value.ok_or_else(|| format!("the field {name:?} is missing"))?;
-            let context = Context {
+            let context = WriteContext {
                 is_default,
                 ..context
             };
@@ -301,7 +315,7 @@ impl Writer<'_> {
         branches: &[usize],
         is_tagged: bool,
         json: &Json,
-        context: Context,
+        context: WriteContext,
     ) -> Result<(), Mismatch> {
         let types = self.types;
         let named = match json {
@@ -342,8 +356,8 @@ impl Writer<'_> {
             let is_named = !std::ptr::eq(value, json);
             match self.write(branches[position], value, context) {
                 Ok(()) => {
-                    self.signs.has_optional_tag |= is_named && !is_tagged;
-                    self.signs.has_ambiguous_value |= !is_named && named.is_some();
+                    self.signals.has_optional_tag |= is_named && !is_tagged;
+                    self.signals.has_ambiguous_value |= !is_named && named.is_some();
                     return Ok(());
                 }
                 Err(mismatch) if is_named => first_mismatch = Some(mismatch),
@@ -366,7 +380,7 @@ impl Writer<'_> {
         json: &Json,
         size: Option<usize>,
         decimal: Option<DecimalType>,
-        context: Context,
+        context: WriteContext,
     ) -> Result<Vec<u8>, String> {
         match (json, decimal) {
             (Json::String(_), _) if context.is_default => latin1(json, size),
@@ -377,15 +391,15 @@ impl Writer<'_> {
             (_, Some(decimal)) => {
                 match json.as_str() {
                     Some(text) if is_printed(text, decimal) => {
-                        self.signs.has_printed_decimal = true
+                        self.signals.has_printed_decimal = true
                     }
-                    Some(_) => self.signs.has_ambiguous_value = true,
+                    Some(_) => self.signals.has_ambiguous_value = true,
                     None => {}
                 }
                 unscaled(json, size, decimal)
             }
             (_, None) => {
-                self.signs.has_ambiguous_value |= size.is_none() && json.as_str().is_some();
+                self.signals.has_ambiguous_value |= size.is_none() && json.as_str().is_some();
                 from_base64(json, size)
             }
         }
@@ -424,7 +438,7 @@ fn unexpected(expected: &str, json: &Json) -> String {
     format!("expected {expected:.200}, found {found}")
 }
 
-fn not_an_integer(bits: u8, time: Option<Time>, json: &Json) -> String {
+fn not_an_integer(bits: u8, time: Option<TimeType>, json: &Json) -> String {
     let text = time.map(|time| format!(" or text like \"{}\"", time.example()));
     let expected = format!("a {bits}-bit integer{}", text.unwrap_or_default());
     unexpected(&expected, json)
@@ -480,30 +494,34 @@ fn sized(
     })
 }
 
-fn check_precision(bytes: Vec<u8>, of: DecimalType) -> Result<Vec<u8>, String> {
-    let decimal = Decimal::from_bytes(&bytes, of.scale)?;
-    match !bytes.is_empty() && decimal.precision() <= of.precision {
+fn check_precision(bytes: Vec<u8>, decimal_type: DecimalType) -> Result<Vec<u8>, String> {
+    let decimal = Decimal::from_bytes(&bytes, decimal_type.scale)?;
+    match !bytes.is_empty() && decimal.precision() <= decimal_type.precision {
         true => Ok(bytes),
         false => Err(format!(
             "expected the bytes of a decimal with up to {} digits, found {} bytes that mean {:.60}",
-            of.precision,
+            decimal_type.precision,
             bytes.len(),
             decimal.to_string()
         )),
     }
 }
 
-fn is_printed(text: &str, of: DecimalType) -> bool {
+fn is_printed(text: &str, decimal_type: DecimalType) -> bool {
     text.split_once('.').is_some_and(|(whole, fraction)| {
         whole.ends_with(|c: char| c.is_ascii_digit())
-            && of.scale > 0
-            && fraction.len() == of.scale.unsigned_abs() as usize
+            && decimal_type.scale > 0
+            && fraction.len() == decimal_type.scale.unsigned_abs() as usize
             && fraction.bytes().all(|byte| byte.is_ascii_digit())
     })
 }
 
-fn unscaled(json: &Json, size: Option<usize>, of: DecimalType) -> Result<Vec<u8>, String> {
-    let DecimalType { precision, scale } = of;
+fn unscaled(
+    json: &Json,
+    size: Option<usize>,
+    decimal_type: DecimalType,
+) -> Result<Vec<u8>, String> {
+    let DecimalType { precision, scale } = decimal_type;
     let decimal = json.text().and_then(Decimal::parse);
     let decimal = decimal.and_then(|decimal| decimal.with_scale(scale));
     let decimal = decimal.filter(|decimal| decimal.precision() <= precision);

@@ -50,7 +50,7 @@ pub(in crate::formats) fn parse_with_texts(
     rewriter.rewrite(&mut json, "")?;
     let text = to_text(&json);
     schema_json::normalize(&mut json);
-    rewriter.form = Form::Normalized;
+    rewriter.form = OutputForm::Normalized;
     rewriter.rewrite(&mut json, "")?;
     Ok((parsed, [text, to_text(&json)]))
 }
@@ -64,7 +64,7 @@ pub(in crate::formats) fn as_java_prints(
     merge_repeated_keys(&mut json);
     define_at_first_use(&mut json)?;
     let mut rewriter = Rewriter {
-        form: Form::Java,
+        form: OutputForm::Java,
         full_names: parsed
             .types
             .iter()
@@ -79,7 +79,7 @@ pub(in crate::formats) fn as_java_prints(
 
 /// Registries store hashes of the first two forms, so those must not change.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Form {
+enum OutputForm {
     #[default]
     Arranged,
     Normalized,
@@ -89,7 +89,7 @@ enum Form {
 
 #[derive(Default)]
 struct Rewriter {
-    form: Form,
+    form: OutputForm,
     without_namespace: HashSet<String>,
     /// Only for Java's form.
     full_names: HashSet<String>,
@@ -102,7 +102,7 @@ struct Rewriter {
 impl Rewriter {
     fn rewrite(&mut self, schema: &mut Json, namespace: &str) -> Result<(), String> {
         match schema {
-            Json::String(name) if self.form == Form::Java => {
+            Json::String(name) if self.form == OutputForm::Java => {
                 let (own, simple) = split_name(name, namespace);
                 let is_shadowed = || self.full_names.contains(&full_name(simple, namespace));
                 let is_in_scope = own == namespace || own.is_empty() && !is_shadowed();
@@ -203,7 +203,7 @@ impl Rewriter {
                 }
             }
         }
-        if self.form == Form::Normalized {
+        if self.form == OutputForm::Normalized {
             self.check_redefinition(full_name(name, namespace), &content)?;
         }
         put(out, key, content);
@@ -216,12 +216,12 @@ impl Rewriter {
             {
                 return Err(format!("the default of {name} is not among its symbols"));
             }
-            if self.form != Form::Java || default.as_str().is_some() {
+            if self.form != OutputForm::Java || default.as_str().is_some() {
                 put(out, "default", default);
             }
         }
         let aliases = take(rest, "aliases");
-        if self.form == Form::Java {
+        if self.form == OutputForm::Java {
             rest.retain(|(key, _)| !RESERVED.contains(&key.as_str()));
         }
         out.append(rest);
@@ -251,7 +251,8 @@ impl Rewriter {
         self.move_doc(rest, &mut out);
         if let Some(default) = take(rest, "default") {
             let kind = out[1].1.get("type").unwrap_or(&out[1].1).as_str();
-            let is_number = self.form == Form::Java && matches!(kind, Some("float" | "double"));
+            let is_number =
+                self.form == OutputForm::Java && matches!(kind, Some("float" | "double"));
             let number = default
                 .as_str()
                 .filter(|_| is_number)
@@ -279,7 +280,7 @@ impl Rewriter {
     fn move_doc(&self, rest: &mut Attributes, out: &mut Attributes) {
         match take(rest, "doc") {
             None | Some(Json::Null) => {}
-            Some(doc) if self.form == Form::Java && doc.as_str().is_none() => {}
+            Some(doc) if self.form == OutputForm::Java && doc.as_str().is_none() => {}
             Some(doc) => put(out, "doc", doc),
         }
     }
@@ -295,7 +296,7 @@ impl Rewriter {
             return Ok(());
         };
         let mut aliases = strings(&aliases).ok_or("aliases must be an array of strings")?;
-        if self.form == Form::Normalized {
+        if self.form == OutputForm::Normalized {
             aliases = sorted(aliases);
         }
         let (mut items, mut seen) = (Vec::new(), HashSet::new());
@@ -304,7 +305,7 @@ impl Rewriter {
                 Some((own, simple)) if Some(own) == namespace => simple.to_owned(),
                 _ => alias,
             };
-            if self.form != Form::Java || seen.insert(alias.clone()) {
+            if self.form != OutputForm::Java || seen.insert(alias.clone()) {
                 items.push(Json::String(alias));
             }
         }

@@ -22,7 +22,7 @@ const CONNECT_DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
 const CONTAINED_RECORDS_MAX: u64 = 500_000;
 
 #[derive(Default)]
-pub(super) struct Preparation {
+pub(super) struct SchemaPreprocessor {
     /// Keyed by the record's full name and the field's name. An enum's default has an empty field
     /// name.
     pub defaults: HashMap<(String, String), Value>,
@@ -36,15 +36,15 @@ pub(super) struct Preparation {
     referenced: HashSet<String>,
 }
 
-impl Preparation {
-    pub fn new(references: &[Reference]) -> Result<Preparation, String> {
-        let mut preview = Preparation::default();
+impl SchemaPreprocessor {
+    pub fn new(references: &[Reference]) -> Result<SchemaPreprocessor, String> {
+        let mut preview = SchemaPreprocessor::default();
         for reference in references {
             preview.add(&reference.text)?;
         }
-        Ok(Preparation {
+        Ok(SchemaPreprocessor {
             referenced: preview.contents.into_keys().collect(),
-            ..Preparation::default()
+            ..SchemaPreprocessor::default()
         })
     }
 

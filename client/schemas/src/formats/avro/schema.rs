@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use serde_avro_fast::schema::{LogicalType, Name, RegularType, SchemaMut, SchemaNode};
 
 use super::super::json::{self, Json};
-use super::prepare::Preparation;
-use super::time::Time;
+use super::prepare::SchemaPreprocessor;
+use super::time::TimeType;
 use crate::limits::{DEPTH_MAX, ENCODED_VALUES_MAX};
 use crate::schema::Schema;
 
@@ -34,8 +34,8 @@ pub(super) struct Type {
 pub(super) enum Kind {
     Null,
     Boolean,
-    Int(Option<Time>),
-    Long(Option<Time>),
+    Int(Option<TimeType>),
+    Long(Option<TimeType>),
     Float,
     Double,
     String,
@@ -74,12 +74,12 @@ pub(super) struct Field {
 
 impl AvroSchema {
     pub fn parse(schema: &Schema) -> Result<AvroSchema, String> {
-        let mut preparation = Preparation::new(&schema.references)?;
-        let root = preparation.add(&schema.text)?;
+        let mut preprocessor = SchemaPreprocessor::new(&schema.references)?;
+        let root = preprocessor.add(&schema.text)?;
         let references = schema.references.iter();
-        let references = references.map(|reference| preparation.add(&reference.text));
+        let references = references.map(|reference| preprocessor.add(&reference.text));
         let references: Vec<String> = references.collect::<Result<_, _>>()?;
-        preparation.check_size()?;
+        preprocessor.check_size()?;
         let parsed = SchemaMut::from_schemata(&root, references);
         let mut parsed = parsed.map_err(|error| error.to_string())?;
         let nodes = parsed.nodes();
@@ -88,7 +88,7 @@ impl AvroSchema {
             return Err("it is only the name of another type".to_owned());
         }
         check_depth(nodes, 0, 0, &mut vec![false; nodes.len()])?;
-        let types = (0..nodes.len()).map(|index| convert(nodes, index, &preparation));
+        let types = (0..nodes.len()).map(|index| convert(nodes, index, &preprocessor));
         let types: Vec<Type> = types.collect();
         check_unions(&types)?;
         for (node, converted) in parsed.nodes_mut().iter_mut().zip(&types) {
@@ -144,7 +144,7 @@ fn check_unions(types: &[Type]) -> Result<(), String> {
     Ok(())
 }
 
-fn convert(nodes: &[SchemaNode], index: usize, preparation: &Preparation) -> Type {
+fn convert(nodes: &[SchemaNode], index: usize, preprocessor: &SchemaPreprocessor) -> Type {
     let node = &nodes[index];
     let logical = node.logical_type.as_ref().map_or("", LogicalType::as_str);
     let decimal = match &node.logical_type {
@@ -158,8 +158,8 @@ fn convert(nodes: &[SchemaNode], index: usize, preparation: &Preparation) -> Typ
     let (label, kind) = match &node.type_ {
         RegularType::Null => ("Null", Kind::Null),
         RegularType::Boolean => ("Boolean", Kind::Boolean),
-        RegularType::Int => ("Int", Kind::Int(Time::of_int(logical))),
-        RegularType::Long => ("Long", Kind::Long(Time::of_long(logical))),
+        RegularType::Int => ("Int", Kind::Int(TimeType::of_int(logical))),
+        RegularType::Long => ("Long", Kind::Long(TimeType::of_long(logical))),
         RegularType::Float => ("Float", Kind::Float),
         RegularType::Double => ("Double", Kind::Double),
         RegularType::String => ("String", Kind::String),
@@ -178,16 +178,16 @@ fn convert(nodes: &[SchemaNode], index: usize, preparation: &Preparation) -> Typ
         }
         RegularType::Fixed(fixed) => ("Fixed", bytes(Some(fixed.size))),
         RegularType::Enum(symbols) => ("Enum", Kind::Enum(symbols.symbols.clone())),
-        RegularType::Record(record) => ("Record", convert_record(nodes, record, preparation)),
+        RegularType::Record(record) => ("Record", convert_record(nodes, record, preprocessor)),
     };
     // A named type gets a label of its own, because it may be called `String`.
     let (name, label) = match node.type_.name().map(Name::fully_qualified_name) {
         Some(name) => (name.to_owned(), format!("{label}{index}")),
         None => (label.to_lowercase(), label.to_owned()),
     };
-    let default = preparation.defaults.get(&(name.clone(), String::new()));
+    let default = preprocessor.defaults.get(&(name.clone(), String::new()));
     Type {
-        aliases: preparation.aliases(&name, ""),
+        aliases: preprocessor.aliases(&name, ""),
         has_default: default.is_some_and(|symbol| symbol.is_string()),
         kind,
         name,
@@ -198,14 +198,14 @@ fn convert(nodes: &[SchemaNode], index: usize, preparation: &Preparation) -> Typ
 fn convert_record(
     nodes: &[SchemaNode],
     record: &serde_avro_fast::schema::Record,
-    preparation: &Preparation,
+    preprocessor: &SchemaPreprocessor,
 ) -> Kind {
     let name = record.name.fully_qualified_name();
     let fields = record.fields.iter().map(|field| {
         let mut key = Vec::new();
         json::write_scalar(field.name.as_str(), &mut key);
         key.push(b':');
-        let default = preparation
+        let default = preprocessor
             .defaults
             .get(&(name.to_owned(), field.name.clone()))
             .and_then(|value| Json::parse(value.to_string().as_bytes(), ENCODED_VALUES_MAX).ok());
@@ -214,7 +214,7 @@ fn convert_record(
             key,
             type_index: field.type_.idx(),
             default,
-            aliases: preparation.aliases(name, &field.name),
+            aliases: preprocessor.aliases(name, &field.name),
         }
     });
     let fields: Vec<Field> = fields.collect();

@@ -11,42 +11,42 @@ const SECOND: i64 = 1_000_000_000;
 const DAY: i64 = 86_400 * SECOND;
 
 #[derive(Clone, Copy)]
-pub(super) struct Time {
-    form: Form,
+pub(super) struct TimeType {
+    form: TimeKind,
     /// In nanoseconds.
     unit: i64,
 }
 
 #[derive(Clone, Copy)]
-enum Form {
+enum TimeKind {
     Date,
     TimeOfDay,
     Instant,
     Local,
 }
 
-impl Time {
-    pub fn of_int(logical_type: &str) -> Option<Time> {
+impl TimeType {
+    pub fn of_int(logical_type: &str) -> Option<TimeType> {
         let (form, unit) = match logical_type {
-            "date" => (Form::Date, DAY),
-            "time-millis" => (Form::TimeOfDay, MILLISECOND),
+            "date" => (TimeKind::Date, DAY),
+            "time-millis" => (TimeKind::TimeOfDay, MILLISECOND),
             _ => return None,
         };
-        Some(Time { form, unit })
+        Some(TimeType { form, unit })
     }
 
-    pub fn of_long(logical_type: &str) -> Option<Time> {
+    pub fn of_long(logical_type: &str) -> Option<TimeType> {
         let (form, unit) = match logical_type {
-            "time-micros" => (Form::TimeOfDay, MICROSECOND),
-            "timestamp-millis" => (Form::Instant, MILLISECOND),
-            "timestamp-micros" => (Form::Instant, MICROSECOND),
-            "timestamp-nanos" => (Form::Instant, 1),
-            "local-timestamp-millis" => (Form::Local, MILLISECOND),
-            "local-timestamp-micros" => (Form::Local, MICROSECOND),
-            "local-timestamp-nanos" => (Form::Local, 1),
+            "time-micros" => (TimeKind::TimeOfDay, MICROSECOND),
+            "timestamp-millis" => (TimeKind::Instant, MILLISECOND),
+            "timestamp-micros" => (TimeKind::Instant, MICROSECOND),
+            "timestamp-nanos" => (TimeKind::Instant, 1),
+            "local-timestamp-millis" => (TimeKind::Local, MILLISECOND),
+            "local-timestamp-micros" => (TimeKind::Local, MICROSECOND),
+            "local-timestamp-nanos" => (TimeKind::Local, 1),
             _ => return None,
         };
-        Some(Time { form, unit })
+        Some(TimeType { form, unit })
     }
 
     /// `None` if the value is outside of the calendar, or a time is outside of the day.
@@ -57,10 +57,10 @@ impl Time {
         let since_epoch = SignedDuration::new(seconds, fraction);
         let at = EPOCH.checked_add(since_epoch).ok()?;
         match self.form {
-            Form::Date => Some(at.date().to_string()),
-            Form::TimeOfDay => (at.date() == EPOCH.date()).then(|| at.time().to_string()),
-            Form::Instant => Some(format!("{at}Z")),
-            Form::Local => Some(at.to_string()),
+            TimeKind::Date => Some(at.date().to_string()),
+            TimeKind::TimeOfDay => (at.date() == EPOCH.date()).then(|| at.time().to_string()),
+            TimeKind::Instant => Some(format!("{at}Z")),
+            TimeKind::Local => Some(at.to_string()),
         }
     }
 
@@ -68,10 +68,10 @@ impl Time {
     pub fn parse(self, text: &str) -> Option<i64> {
         let local = |text: &str| Some(text.parse::<DateTime>().ok()?.duration_since(EPOCH));
         let since_epoch = match self.form {
-            Form::Date | Form::Local => local(text)?,
-            Form::TimeOfDay => local(&format!("{}T{text}", EPOCH.date()))?,
+            TimeKind::Date | TimeKind::Local => local(text)?,
+            TimeKind::TimeOfDay => local(&format!("{}T{text}", EPOCH.date()))?,
             // `Timestamp` lacks the calendar's last day, which databases use for "never".
-            Form::Instant => match text.strip_suffix('Z') {
+            TimeKind::Instant => match text.strip_suffix('Z') {
                 Some(utc) => local(utc)?,
                 None => text.parse::<Timestamp>().ok()?.as_duration(),
             },

@@ -33,9 +33,9 @@ pub(in crate::formats) fn incompatibilities(
     reader: &Subschemas,
     writer: &Subschemas,
 ) -> Vec<String> {
-    let mut rules = Rules {
+    let mut rules = CompatibilityRules {
         tables: [&reader.0, &writer.0],
-        ..Rules::default()
+        ..CompatibilityRules::default()
     };
     Proof::run((ACCEPTS, 0, 0), &mut |proof, goal| {
         if rules.writers.is_empty() {
@@ -47,22 +47,22 @@ pub(in crate::formats) fn incompatibilities(
 
 /// The values of some types that satisfy several subschemas at once.
 #[derive(PartialEq, Eq, Hash)]
-struct Writer {
+struct WriterValues {
     types: Types,
     parts: Vec<usize>,
 }
 
 #[derive(Default)]
-struct Rules<'a> {
+struct CompatibilityRules<'a> {
     /// The reader's and the writer's subschemas. They are numbered as one table, because `not`
     /// swaps reader and writer.
     tables: [&'a [Subschema]; 2],
-    writers: Vec<Rc<Writer>>,
-    indexes: HashMap<Rc<Writer>, usize>,
+    writers: Vec<Rc<WriterValues>>,
+    indexes: HashMap<Rc<WriterValues>, usize>,
     matcher: Matcher<'a>,
 }
 
-impl<'a> Rules<'a> {
+impl<'a> CompatibilityRules<'a> {
     fn get(&self, index: usize) -> &'a Subschema {
         let [first, second] = self.tables;
         first
@@ -92,8 +92,8 @@ impl<'a> Rules<'a> {
         parts: &[usize],
         added: &[usize],
         types: Types,
-    ) -> Writer {
-        let mut writer = Writer {
+    ) -> WriterValues {
+        let mut writer = WriterValues {
             types,
             parts: Vec::new(),
         };
@@ -115,11 +115,11 @@ impl<'a> Rules<'a> {
         writer
     }
 
-    fn flattened(&self, proof: &mut Proof, schemas: &[usize]) -> Writer {
+    fn flattened(&self, proof: &mut Proof, schemas: &[usize]) -> WriterValues {
         self.narrowed(proof, &[], schemas, ANY)
     }
 
-    fn intern(&mut self, proof: &mut Proof, writer: Writer) -> usize {
+    fn intern(&mut self, proof: &mut Proof, writer: WriterValues) -> usize {
         if let Some(index) = self.indexes.get(&writer) {
             return *index;
         }
@@ -169,14 +169,14 @@ impl<'a> Rules<'a> {
         match kind {
             _ if writer.types == 0 => {}
             ACCEPTS => {
-                let mut ways = Vec::new();
+                let mut alternatives = Vec::new();
                 for part in &writer.parts {
                     if self.looks_same(proof, reader, *part) {
-                        ways.push((SAME, reader, *part));
+                        alternatives.push((SAME, reader, *part));
                     }
                 }
-                ways.push((PARTS, reader, other));
-                proof.require_any("", &ways, "");
+                alternatives.push((PARTS, reader, other));
+                proof.require_any("", &alternatives, "");
             }
             PARTS => {
                 for part in self.get(reader).all(Role::Part) {
@@ -217,7 +217,7 @@ impl<'a> Rules<'a> {
     }
 
     /// The position of the first `anyOf` or `oneOf` among the parts.
-    fn choice(&self, writer: &Writer) -> Option<usize> {
+    fn choice(&self, writer: &WriterValues) -> Option<usize> {
         writer
             .parts
             .iter()
@@ -226,17 +226,17 @@ impl<'a> Rules<'a> {
 
     fn require_keywords(&self, proof: &mut Proof, reader: usize, index: usize) {
         let writer = &self.writers[index];
-        let ways = [(KEYWORDS, reader, index), (CASES, reader, index)];
-        let ways = match (self.get(reader).has(Role::Branch), self.choice(writer)) {
-            (true, Some(_)) => &ways[1..],
-            (false, Some(_)) => &ways[..],
-            (true, None) if writer.types.count_ones() > 1 => &ways[..],
-            (_, None) => &ways[..1],
+        let alternatives = [(KEYWORDS, reader, index), (CASES, reader, index)];
+        let alternatives = match (self.get(reader).has(Role::Branch), self.choice(writer)) {
+            (true, Some(_)) => &alternatives[1..],
+            (false, Some(_)) => &alternatives[..],
+            (true, None) if writer.types.count_ones() > 1 => &alternatives[..],
+            (_, None) => &alternatives[..1],
         };
-        proof.require_any("", ways, "");
+        proof.require_any("", alternatives, "");
     }
 
-    fn cases(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &Writer) {
+    fn cases(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &WriterValues) {
         let Some(position) = self.choice(writer) else {
             for bit in (0..TYPE_NAMES.len()).filter(|bit| writer.types & 1 << bit != 0) {
                 let case = self.narrowed(proof, &writer.parts, &[], 1 << bit);
@@ -276,7 +276,7 @@ impl<'a> Rules<'a> {
 
     fn any_branch(&self, proof: &mut Proof, reader: usize, index: usize) {
         let writer = &self.writers[index];
-        let (mut ways, mut counterpart) = (Vec::new(), None);
+        let (mut alternatives, mut counterpart) = (Vec::new(), None);
         for branch in &self.get(reader).children {
             let branch = branch.index(reader);
             let hint = &self.get(branch).hint;
@@ -284,32 +284,32 @@ impl<'a> Rules<'a> {
                 return;
             }
             if self.flattened(proof, &[branch]).types & writer.types != 0 {
-                ways.push((ACCEPTS, branch, index));
+                alternatives.push((ACCEPTS, branch, index));
                 if !hint.is_empty()
                     && writer
                         .parts
                         .iter()
                         .any(|part| self.get(*part).hint == *hint)
                 {
-                    counterpart = ways.last().copied();
+                    counterpart = alternatives.last().copied();
                 }
             }
         }
         let mut reason = String::new();
         if let Some(goal) = counterpart {
             // It is tried first, and it explains a failure.
-            ways.insert(0, goal);
-            ways.push(goal);
-        } else if ways.len() != 1 {
+            alternatives.insert(0, goal);
+            alternatives.push(goal);
+        } else if alternatives.len() != 1 {
             reason = format!(
                 "no branch of the reader accepts all of the writer's values of type {}",
                 type_name(writer.types)
             );
         }
-        proof.require_any("", &ways, &reason);
+        proof.require_any("", &alternatives, &reason);
     }
 
-    fn keywords(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &Writer) {
+    fn keywords(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &WriterValues) {
         let own = self.get(reader);
         if own.types == 0 {
             return proof.fail(
@@ -363,7 +363,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    fn values(&self, proof: &mut Proof, accepted: &[String], writer: &Writer) {
+    fn values(&self, proof: &mut Proof, accepted: &[String], writer: &WriterValues) {
         let lists = || {
             writer
                 .parts
@@ -400,33 +400,33 @@ impl<'a> Rules<'a> {
     }
 
     /// Checks `not` and `if`.
-    fn logic(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &Writer) {
+    fn logic(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &WriterValues) {
         if let Some(refused) = self.child(reader, Role::Not, "")
             && self.flattened(proof, &[refused]).types & writer.types != 0
         {
-            let mut ways = Vec::new();
+            let mut alternatives = Vec::new();
             for excluded in self.children(proof, &writer.parts, Role::Not, "") {
-                ways.push(self.accepts(proof, excluded, &[refused], writer.types));
+                alternatives.push(self.accepts(proof, excluded, &[refused], writer.types));
             }
             proof.require_any(
                 "",
-                &ways,
+                &alternatives,
                 "the reader's \"not\" may refuse values that the writer allows",
             );
         }
         let own = self.get(reader);
         if own.has(Role::If) && (own.has(Role::Then) || own.has(Role::Else)) {
-            let mut ways = Vec::new();
+            let mut alternatives = Vec::new();
             for part in writer
                 .parts
                 .iter()
                 .filter(|part| self.get(**part).has(Role::If))
             {
-                ways.push((CONDITION, reader, *part));
+                alternatives.push((CONDITION, reader, *part));
             }
             proof.require_any(
                 "",
-                &ways,
+                &alternatives,
                 "the reader's if, then and else may refuse values that the writer allows",
             );
         }
@@ -445,7 +445,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Checks which properties an object must and may have.
-    fn presence(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &Writer) {
+    fn presence(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &WriterValues) {
         for name in &self.get(reader).required {
             if writer
                 .parts
@@ -555,7 +555,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Checks the properties that either side declares.
-    fn named_properties(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &Writer) {
+    fn named_properties(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &WriterValues) {
         for &owner in [reader].iter().chain(&writer.parts) {
             for property in self.get(owner).all(Role::Property) {
                 let name = &property.name;
@@ -571,7 +571,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Checks the properties that neither side declares. Two different patterns may match the same names.
-    fn other_properties(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &Writer) {
+    fn other_properties(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &WriterValues) {
         let (mut owner, mut patterns, mut rest) = (0, &[][..], None);
         for &part in &writer.parts {
             if let Some(found) = self.rest(proof, part, Role::OtherProperties, false)
@@ -622,7 +622,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    fn items(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &Writer) {
+    fn items(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &WriterValues) {
         let (mut listed, mut length_max) = (self.get(reader).all(Role::Item).len(), usize::MAX);
         for part in &writer.parts {
             listed = listed.max(self.get(*part).all(Role::Item).len());
@@ -646,22 +646,22 @@ impl<'a> Rules<'a> {
         }
     }
 
-    fn contains(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &Writer) {
+    fn contains(&mut self, proof: &mut Proof<'a>, reader: usize, writer: &WriterValues) {
         let Some(read) = self.child(reader, Role::Contains, "") else {
             return;
         };
         let is_at_most = |left, right| compare(left, right).is_some_and(|order| order.is_le());
         let least = |schema: &'a Subschema| schema.bound("minContains").unwrap_or("1");
-        let mut ways = Vec::new();
+        let mut alternatives = Vec::new();
         for &part in &writer.parts {
             let (own, other) = (self.get(reader), self.get(part));
             if let Some(written) = self.child(part, Role::Contains, "")
                 && is_at_most(least(own), least(other))
             {
                 match (own.bound("maxContains"), other.bound("maxContains")) {
-                    (None, _) => ways.push(self.accepts(proof, read, &[written], ANY)),
+                    (None, _) => alternatives.push(self.accepts(proof, read, &[written], ANY)),
                     (Some(own), Some(other)) if is_at_most(other, own) => {
-                        ways.push((SAME, read, written))
+                        alternatives.push((SAME, read, written))
                     }
                     _ => {}
                 }
@@ -669,7 +669,7 @@ impl<'a> Rules<'a> {
         }
         proof.require_any(
             "",
-            &ways,
+            &alternatives,
             "the reader's \"contains\" may refuse arrays that the writer allows",
         );
     }

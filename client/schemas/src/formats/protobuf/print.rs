@@ -38,7 +38,7 @@ pub(super) fn print(file: &DynamicMessage, style: Style) -> Result<PrintedFile, 
             ));
         }
     };
-    let mut printer = Printer {
+    let mut printer = ProtoPrinter {
         style,
         is_proto3,
         options: OptionPrinter::default(),
@@ -56,7 +56,7 @@ pub(super) fn print(file: &DynamicMessage, style: Style) -> Result<PrintedFile, 
     }
 }
 
-struct Printer {
+struct ProtoPrinter {
     style: Style,
     is_proto3: bool,
     options: OptionPrinter,
@@ -66,7 +66,7 @@ struct Printer {
     error: Option<String>,
 }
 
-impl Printer {
+impl ProtoPrinter {
     #[cold]
     fn fail(&mut self, why: Arguments) {
         self.error.get_or_insert_with(|| why.to_string());
