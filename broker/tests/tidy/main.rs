@@ -7,6 +7,7 @@ mod layering;
 mod rules;
 mod sources;
 mod types;
+mod vocabulary;
 
 use sources::{all_sources, root, sources};
 use std::collections::BTreeSet;
