@@ -74,15 +74,47 @@ pub(crate) fn run(
     format: Format,
     out: &mut impl Write,
 ) -> anyhow::Result<Integrity> {
+    match command {
+        DebugCommand::Dump(options) => match print(format, out, |p| dump::run(&options, p)) {
+            // The reader has seen enough, which is no failure.
+            Err(error) if is_broken_pipe(&error) => Ok(Integrity::Intact),
+            other => other,
+        },
+        // The exit code is about the whole directory, so a closed pipe must not end the check.
+        DebugCommand::Verify(options) => {
+            let mut out = IgnoreClosedPipe(out);
+            print(format, &mut out, |p| verify::run(&options, p))
+        }
+    }
+}
+
+fn print(
+    format: Format,
+    out: &mut impl Write,
+    command: impl FnOnce(&mut LinePrinter<'_>) -> anyhow::Result<Integrity>,
+) -> anyhow::Result<Integrity> {
     let mut printer = LinePrinter::new(format, out);
-    let done = match command {
-        DebugCommand::Dump(options) => dump::run(&options, &mut printer),
-        DebugCommand::Verify(options) => verify::run(&options, &mut printer),
-    };
-    match done.and_then(|integrity| Ok(printer.finish().map(|()| integrity)?)) {
-        // The reader has closed the pipe, which is no failure.
-        Err(error) if is_broken_pipe(&error) => Ok(Integrity::Intact),
-        other => other,
+    let integrity = command(&mut printer)?;
+    printer.finish()?;
+    Ok(integrity)
+}
+
+/// Discards the output once its reader has left.
+struct IgnoreClosedPipe<W>(W);
+
+impl<W: Write> Write for IgnoreClosedPipe<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.0.write(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(bytes.len()),
+            other => other,
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self.0.flush() {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            other => other,
+        }
     }
 }
 

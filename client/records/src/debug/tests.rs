@@ -117,6 +117,20 @@ fn an_intact_directory_passes_and_a_flipped_byte_is_found() {
         (&"finding".into(), &"damage".into())
     );
     assert_eq!(first["file"], log.display().to_string());
+
+    let (reader, mut closed_pipe) = io::pipe().unwrap();
+    drop(reader);
+    let options = VerifyOptions {
+        path: dir.path().to_owned(),
+        running: false,
+    };
+    wait_for_lock(dir.path());
+    let unread = run(
+        DebugCommand::Verify(options),
+        Format::Json,
+        &mut closed_pipe,
+    );
+    assert_eq!(unread.unwrap(), Integrity::Damaged);
 }
 
 #[test]
