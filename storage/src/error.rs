@@ -186,8 +186,6 @@ pub enum CheckpointError {
     Closed,
     #[error("not everything could be copied to the segments: no space left on the device")]
     Stalled,
-    #[error("a log's state moved on too fast to be captured: the next checkpoint tries again")]
-    StateCaptureFailed,
     #[error("cannot {what} {path}: {source}")]
     Io {
         what: &'static str,

@@ -129,7 +129,7 @@ pub struct Envelope {
     pub id: u64,
     #[prost(
         oneof = "envelope::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 40, 30, 31, 45, 46, 32, 50, 51, 60, 61, 62, 63, 64"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 40, 30, 31, 45, 46, 32, 50, 51, 60, 61, 62, 63, 64"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -177,10 +177,6 @@ pub mod envelope {
         ServiceRequest(super::ServiceRequest),
         #[prost(message, tag = "20")]
         ServiceResponse(super::ServiceResponse),
-        #[prost(message, tag = "21")]
-        StandbyRequest(super::StandbyRequest),
-        #[prost(message, tag = "22")]
-        StandbyResponse(super::StandbyResponse),
         #[prost(message, tag = "40")]
         Gossip(super::Gossip),
         #[prost(message, tag = "30")]
@@ -453,20 +449,6 @@ pub struct HandOver {
     pub partition: u32,
     #[prost(uint64, tag = "3")]
     pub to: u64,
-}
-/// Sent by a leader to the target of a leadership transfer.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StandbyRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub topic_id: ::prost::bytes::Bytes,
-    #[prost(uint32, tag = "2")]
-    pub partition: u32,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StandbyResponse {
-    /// The replica's warm standby is far behind its log, so it could not serve at once.
-    #[prost(bool, tag = "1")]
-    pub loading: bool,
 }
 /// Asks what a broker has claimed to lead, if its link with the sender has failed. The response is Leaders.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
