@@ -36,7 +36,7 @@ struct Options {
     /// Restore even records that retention deletes at once
     #[arg(long)]
     accept_expired: bool,
-    /// Restore from a backup with ACLs even if this cluster enforces none
+    /// Restore from a backup with ACLs even if this cluster enforces none, or if they may name a certificate as logd 0.1.0 did
     #[arg(long)]
     accept_unenforced_acls: bool,
     /// Show what would be restored, and change nothing
