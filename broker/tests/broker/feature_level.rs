@@ -682,7 +682,7 @@ async fn write_metadata(disks: &[Disk], commands: &[Command]) {
             assert!(group.wait_applied(index.expect("an index"), PATIENCE).await);
         }
     }
-    join_all(groups.iter().map(Group::close)).await;
+    join_all(groups.iter().map(RaftGroup::close)).await;
 }
 
 /// Starts the brokers together, and stops them once each of the first `waiting` says that it waits for `text`.

@@ -161,7 +161,6 @@ impl AsyncRuntime for RaftRuntime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_base::blocking::run_blocking_future;
     use rand::Rng;
 
     /// The parts of openraft's runtime suite that cover what differs from tokio's runtime.

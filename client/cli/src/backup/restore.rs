@@ -283,9 +283,8 @@ async fn wait(
                 let losses = status
                     .error_details
                     .iter()
-                    .cloned()
-                    .filter(is_own_loss)
-                    .map(|loss| loss.message);
+                    .filter(|error| is_own_loss(error))
+                    .map(|loss| loss.message.clone());
                 Ok(PollStatus::Done(
                     losses.chain(errors(&status.restores)).collect(),
                 ))
