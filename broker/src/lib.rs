@@ -5,7 +5,6 @@
 pub mod cli;
 pub mod embedded;
 pub mod node;
-pub mod principals;
 
 mod admin;
 mod internal;

@@ -10,8 +10,9 @@ use logd::node::decommissioned;
 use logd::node::logging;
 use logd::node::open_files;
 use logd::node::systemd;
-use logd::node::{Node, StartError, accept_stale_disk, recover_metadata, stored_metadata};
-use logd::principals::accept_principals;
+use logd::node::{
+    Node, StartError, accept_principals, accept_stale_disk, recover_metadata, stored_metadata,
+};
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::LazyLock;

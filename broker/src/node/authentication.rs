@@ -93,7 +93,7 @@ pub fn check_authentication(config: &Config) -> Result<Vec<String>, StartError> 
     check_secret_files(config)?;
     // `config check` warns of a data directory that it cannot read.
     if let Ok((state, _)) = super::stored_config::stored_state(config) {
-        crate::principals::check_stored(config, &state)?;
+        super::principals::check_stored(config, &state)?;
     }
     warnings.extend(super::jaas_users::check(config)?);
     match FirstUserList::read(&config.first_users) {

@@ -35,7 +35,7 @@ pub enum StartError {
     #[error(transparent)]
     JaasUsers(#[from] super::JaasUsersError),
     #[error(transparent)]
-    Principals(#[from] crate::principals::UnconfirmedPrincipals),
+    Principals(#[from] super::principals::UnconfirmedPrincipals),
     #[error("{setting} {path}: {source}")]
     Encoding {
         setting: &'static str,

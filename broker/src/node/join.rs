@@ -61,6 +61,7 @@ pub(super) async fn join_cluster(
     );
     tasks.spawn_critical("rpc-listener", serving);
     let (member, publisher) = joining.join(operator.search()).await?;
+    Box::pin(super::principals::check_at_start(&member)).await?;
     let Member {
         config,
         settings,

@@ -45,6 +45,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         StartReserve::of(&config).allocate(disk.clone()),
     );
     ports.restore_rpc_tls(&config, &disk).await?;
+    super::principals::check_before_upgrade(&config, &disk).await?;
 
     // The cluster and the coordinators.
     let joining = join_cluster(
@@ -57,7 +58,6 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         &mut tasks,
     );
     let (member, keeper) = Box::pin(joining).await?;
-    Box::pin(crate::principals::check_at_start(&member)).await?;
     authentication::create_first_users(&member.config.first_users, &member.cluster).await?;
     Box::pin(super::jaas_users::apply(&member.config, &member.cluster)).await?;
     ports.admin_guard.follow(&member.settings);

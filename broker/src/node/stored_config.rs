@@ -51,12 +51,17 @@ pub(super) async fn initial_rpc_tls(config: &Config, disk: &Disk) -> Result<TlsM
 }
 
 fn stored_rpc_tls(config: &Config, disk: &Disk) -> io::Result<TlsMode> {
+    let state = replayed_state(disk)?;
+    Ok(resolve(config, &state, disk.identity().id).rpc.tls)
+}
+
+/// The metadata in the local replica of an open disk. Blocks.
+pub(super) fn replayed_state(disk: &Disk) -> io::Result<Arc<ClusterState>> {
     let (mut metadata, view) = Metadata::new(BUILD);
     if let Some(log) = disk.log(METADATA_LOG) {
         replay_local(&log, &mut metadata)?;
     }
-    let state = view.borrow().clone();
-    Ok(resolve(config, &state, disk.identity().id).rpc.tls)
+    Ok(view.borrow().clone())
 }
 
 /// The configuration that this broker would have after a start. Writes nothing, and also works while a broker runs.

@@ -4,14 +4,16 @@
 //! are created later never stop a broker. A new disk takes the word of any broker that is past the check. Earlier releases
 //! ignore the file, whereas they would refuse a setting that they do not know.
 
+use super::member::Member;
+use super::stored_config::replayed_state;
 use crate::access::RenamedPrincipals;
-use crate::cluster::{ClusterState, DataDir, MembershipFile};
+use crate::cluster::{ClusterState, DataDir, FeatureLevel, MembershipFile};
 use crate::config::start::Config;
-use crate::node::Member;
 use crate::peers::{TunnelDialer, TunnelReceiver, TunnelSender};
 use anyhow::Context as _;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::select_all;
+use logd_storage::Disk;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,8 +27,9 @@ const MARKER: &str = "principals-checked";
 /// A format between brokers. The request is [`question`], and a broker that is past the check answers with its own.
 const TUNNEL_SERVICE: &str = "principals-checked";
 
-const PEER_TIMEOUT: Duration = Duration::from_secs(3);
-const METADATA_RETRY: Duration = Duration::from_millis(200);
+/// Peers are asked repeatedly for this long, because they may be starting at the same time.
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
+const PEER_RETRY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -64,7 +67,7 @@ fn check(config: &Config, state: &ClusterState) -> Result<(), UnconfirmedPrincip
 }
 
 /// For `logd config check`, with the metadata that the data directory holds. Writes nothing.
-pub(crate) fn check_stored(
+pub(super) fn check_stored(
     config: &Config,
     state: &ClusterState,
 ) -> Result<(), UnconfirmedPrincipals> {
@@ -90,17 +93,27 @@ pub fn accept_principals(config: &Config) -> anyhow::Result<()> {
     mark_checked(path).with_context(unusable)
 }
 
-/// The step of the start, before any client is served.
-pub(crate) async fn check_at_start(member: &Member) -> Result<(), UnconfirmedPrincipals> {
+/// Checks a data directory below the baseline feature level before its broker joins the cluster. Joining raises the level,
+/// after which the previous release could no longer run to correct the entries.
+pub(super) async fn check_before_upgrade(
+    config: &Config,
+    disk: &Disk,
+) -> Result<(), UnconfirmedPrincipals> {
+    if is_checked(config) {
+        return Ok(());
+    }
+    let disk = disk.clone();
+    match spawn_blocking(move || replayed_state(&disk)).await {
+        Ok(Ok(state)) if state.features < FeatureLevel::BASELINE => check(config, &state),
+        // A damaged replica is rebuilt from the peers, and then `check_at_start` sees their metadata.
+        _ => Ok(()),
+    }
+}
+
+/// Checks the metadata as of this start's registration, before the admin API, a partition or a client port opens.
+pub(super) async fn check_at_start(member: &Member) -> Result<(), UnconfirmedPrincipals> {
     let (config, cluster) = (&member.config, &member.cluster);
     if !is_checked(config) {
-        while let Err(why) = cluster.metadata.read_barrier().await {
-            warn!(
-                why,
-                "waiting for current metadata, to check the principals of its ACLs"
-            );
-            sleep(METADATA_RETRY).await;
-        }
         if let Err(unconfirmed) = check(config, &cluster.view())
             && !is_checked_by_peer(member).await
         {
@@ -140,11 +153,17 @@ async fn is_checked_by_peer(member: &Member) -> bool {
         sender.send(own.clone()).await.ok()?;
         receiver.recv().await
     };
+    let await_confirmation = |disk| async move {
+        while ask(disk).await.as_ref() != Some(own) {
+            sleep(PEER_RETRY).await;
+        }
+    };
     let view = member.cluster.view();
     let disks = view.brokers.values().map(|broker| broker.replica);
     let others = disks.filter(|disk| *disk != member.cluster.disk());
-    let answers = join_all(others.map(|disk| timeout(PEER_TIMEOUT, ask(disk)))).await;
-    answers
-        .iter()
-        .any(|answer| matches!(answer, Ok(Some(theirs)) if theirs == own))
+    let confirmations = Vec::from_iter(others.map(|disk| Box::pin(await_confirmation(disk))));
+    !confirmations.is_empty()
+        && timeout(PEER_TIMEOUT, select_all(confirmations))
+            .await
+            .is_ok()
 }
