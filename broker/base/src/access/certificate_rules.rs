@@ -19,7 +19,7 @@ impl PartialEq for CertificateRules {
 }
 
 #[derive(Debug, Clone)]
-enum Rule {
+pub(super) enum Rule {
     /// The whole subject is the name.
     Default,
     Replace(Replacement),
@@ -136,15 +136,13 @@ impl CertificateRules {
         Some(Principal::user(&name))
     }
 
-    /// Each rule with a pattern, and whether it is the last of all rules.
-    pub(super) fn replacements(&self) -> impl Iterator<Item = (&Replacement, bool)> {
-        self.rules
-            .iter()
-            .zip(1..)
-            .filter_map(|(rule, nth)| match rule {
-                Rule::Default => None,
-                Rule::Replace(replacement) => Some((replacement, nth == self.rules.len())),
-            })
+    /// Each rule but `DEFAULT`, with the rule after it.
+    pub(super) fn replacements(&self) -> impl Iterator<Item = (&Replacement, Option<&Rule>)> {
+        let rules = self.rules.iter().zip(1..);
+        rules.filter_map(|(rule, next)| match rule {
+            Rule::Default => None,
+            Rule::Replace(replacement) => Some((replacement, self.rules.get(next))),
+        })
     }
 }
 

@@ -7,7 +7,7 @@
 //! or a malformed PrintableString in a subject, and a name that a rule chose by an attribute that the name does not contain.
 
 use super::acl::Permission;
-use super::certificate_rules::{CertificateRules, Replacement};
+use super::certificate_rules::{CertificateRules, Replacement, Rule};
 use super::principal::EVERYBODY;
 use super::quotas::{Quotas, Who};
 use super::rules::Rules;
@@ -53,7 +53,7 @@ impl RenamedPrincipals {
         super_users: &BTreeSet<String>,
     ) -> Option<Self> {
         let rules = rules.replacements();
-        let doubts = Vec::from_iter(rules.flat_map(|(rule, is_last)| doubts(rule, is_last)));
+        let doubts = Vec::from_iter(rules.flat_map(|(rule, next)| doubts(rule, next)));
         let (denies, allows): (Vec<_>, Vec<_>) = acls
             .iter()
             .partition(|acl| acl.permission == Permission::Deny);
@@ -231,7 +231,7 @@ fn matches_repeatedly(rule: &Replacement, tokens: &[Token<'_>]) -> bool {
     !repeated.is_empty() || (prefers_less && !alternatives.all(reaches_end))
 }
 
-fn doubts(rule: &Replacement, is_last: bool) -> Vec<Doubt> {
+fn doubts(rule: &Replacement, next: Option<&Rule>) -> Vec<Doubt> {
     let literals = GROUP_REFERENCE.split(&rule.written_by).map(regex::escape);
     let given = Vec::from_iter(literals).join(".*");
     // It fails only beyond the size limit, and then any name may be meant.
@@ -271,11 +271,16 @@ fn doubts(rule: &Replacement, is_last: bool) -> Vec<Doubt> {
             r"\w" | r"\b" | r"\p{alpha}" | r"\p{lower}" | r"\p{upper}" => {
                 if !is_in_name && text != r"\b" {
                     // Without a later rule, a certificate that no longer fits is refused.
-                    if !is_last {
+                    if let Some(next) = next {
                         let why = format!(
                             "{text} fits only ASCII now, so a subject with other letters gets its name from a later rule"
                         );
-                        add(Names::GivenAndDenied(given.clone()), &why);
+                        let names = match next {
+                            Rule::Default => Names::GivenAndDenied(given.clone()),
+                            // That name may be another user's.
+                            Rule::Replace(_) => Names::Given(regex("")),
+                        };
+                        add(names, &why);
                     }
                     continue;
                 }
@@ -408,10 +413,13 @@ mod tests {
     }
 
     #[test]
-    fn an_allow_is_in_doubt_only_by_its_own_name() {
-        let rules = r"RULE:^CN=(\w+),OU=\w+$/ext-$1/,RULE:^CN=([^,]+),.*$/$1/";
+    fn an_allow_is_in_doubt_if_a_later_rule_may_give_its_name_to_another_subject() {
+        let rules = r"RULE:^CN=(\w+),OU=\w+$/ext-$1/,DEFAULT";
         assert!(is_found(rules, "José", Permission::Allow));
         assert!(!is_found(rules, "ext-ann", Permission::Allow));
+        // CN=admin,OU=Société was ext-admin.
+        let rules = r"RULE:^CN=([^,]+),OU=\w+$/ext-$1/,RULE:^CN=([^,]+),.*$/$1/";
+        assert!(is_found(rules, "admin", Permission::Allow));
     }
 
     #[test]
