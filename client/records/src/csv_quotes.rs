@@ -40,7 +40,9 @@ impl CsvQuotes {
         self.recent.push(byte);
         self.recent.remove(0);
         let is_line_break = matches!(byte, b'\r' | b'\n');
-        let is_separator = SEPARATORS.contains(&byte) || self.recent == self.key_delimiter;
+        // The cells of a file with tabs hold unquoted commas.
+        let is_usual_separator = self.key_delimiter != b"\t" && SEPARATORS.contains(&byte);
+        let is_separator = is_usual_separator || self.recent == self.key_delimiter;
         let byte = match is_separator && !is_line_break {
             true => b',',
             false => byte,
@@ -143,6 +145,9 @@ mod tests {
             let text = format!("a{delimiter}\"b");
             assert_eq!(line_break_after(&text, Some(delimiter)), Quoted);
         }
+        let tab = Some("\t");
+        assert_eq!(line_break_after("1\tsay \"hello,\" he said", tab), Unquoted);
+        assert_eq!(line_break_after("1\tx,\"a", tab), Ambiguous);
         assert_eq!(line_break_after("a§ç\"x", Some("§")), Ambiguous);
     }
 }
