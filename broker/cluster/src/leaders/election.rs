@@ -251,7 +251,7 @@ impl ElectionTask {
                     tokio::time::sleep(HEARTBEAT_CHECK).await;
                 }
             };
-            // A returning peer of an older build may depose leaders just after it reconnects.
+            // A returning peer with a higher term may depose leaders just after it reconnects.
             let interval = if any || std::mem::take(&mut peers_changed) {
                 RETRY_INTERVAL
             } else {

@@ -2,7 +2,7 @@
 //!
 //! Registration needs a metadata quorum, and the quorum needs connections. So each broker announces
 //! its address in its Identify requests, and a link falls back to the announced address when the
-//! registered one fails. Announcements are gRPC headers, which older builds ignore, and are never
+//! registered one fails. Announcements are gRPC headers, and are never
 //! stored. A broker announces only its own address.
 
 use crate::raft::DiskId;

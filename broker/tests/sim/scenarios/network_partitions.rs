@@ -77,7 +77,7 @@ fn a_partial_partition_deposes_no_leader_when_it_heals() {
     assert_leaders_survive(&[(0, 1), (1, 0)], None);
 }
 
-/// Older builds raise their terms in isolation, so a rolling upgrade can still depose a leader.
+/// A peer that returns with a higher term deposes the leader.
 #[test]
 fn a_leader_deposed_by_a_higher_term_is_replaced_within_a_second() {
     each_seed(seeds(2), |seed| {

@@ -1713,8 +1713,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "DescribeSearch"));
             self.inner.unary(req, path, codec).await
         }
-        /// For consumer lag in seconds. The broker answers for the partitions that it leads. Older releases answer
-        /// UNIMPLEMENTED, which leaves that lag unknown.
+        /// For consumer lag in seconds. The broker answers for the partitions that it leads.
         pub async fn list_record_timestamps(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRecordTimestampsRequest>,
@@ -2002,8 +2001,7 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::DescribeSearchRequest>,
         ) -> std::result::Result<tonic::Response<super::Search>, tonic::Status>;
-        /// For consumer lag in seconds. The broker answers for the partitions that it leads. Older releases answer
-        /// UNIMPLEMENTED, which leaves that lag unknown.
+        /// For consumer lag in seconds. The broker answers for the partitions that it leads.
         async fn list_record_timestamps(
             &self,
             request: tonic::Request<super::ListRecordTimestampsRequest>,
