@@ -228,6 +228,10 @@ mod tests {
             last_stable,
             high_watermark: last_stable,
             error: error.to_owned(),
+            error_kind: match error.starts_with("deleting") {
+                true => api::ErrorKind::Deletion.into(),
+                false => api::ErrorKind::Failure.into(),
+            },
             ..Default::default()
         };
         let response = api::StatusResponse {
