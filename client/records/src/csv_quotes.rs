@@ -43,9 +43,11 @@ impl CsvQuotes {
         // The cells of a file with tabs hold unquoted commas.
         let is_usual_separator = self.key_delimiter != b"\t" && SEPARATORS.contains(&byte);
         let is_separator = is_usual_separator || self.recent == self.key_delimiter;
-        let byte = match is_separator && !is_line_break {
-            true => b',',
-            false => byte,
+        // The parser knows only the comma as a separator.
+        let byte = match byte {
+            _ if is_separator && !is_line_break => b',',
+            b',' => b' ',
+            byte => byte,
         };
         // No field begins directly after a letter or a digit, so the mark in `5" pipe` is text.
         if byte != b'"' || self.has_odd_quotes || !self.is_after_word {
