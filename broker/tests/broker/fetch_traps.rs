@@ -1,5 +1,4 @@
-//! What re-implementations of Fetch and its relatives get wrong, asked of a real broker. The numbers are
-//! those of the table in `trap_table.rs`.
+//! What re-implementations of Fetch and its relatives get wrong, asked of a real broker.
 
 use crate::common::requests::*;
 use crate::common::{Broker, PATIENCE, delayed_fetch, until_seen};

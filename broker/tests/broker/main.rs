@@ -94,7 +94,6 @@ mod tiered;
 mod topic_deletion;
 mod transactions;
 mod transactions_on_bad_days;
-mod trap_table;
 mod two_replicas;
 mod unread;
 mod vanishing_members;

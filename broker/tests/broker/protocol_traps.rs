@@ -1,5 +1,4 @@
-//! What re-implementations of the protocol get wrong, asked of a running broker. The numbers are those of
-//! `trap_table`; other traps are tests of the part that falls into them.
+//! What re-implementations of the protocol get wrong, asked of a running broker.
 
 use crate::common::requests::*;
 use crate::common::{Broker, until_seen};
