@@ -23,6 +23,7 @@ use logd::raft::{
     CallError, DiskId, ElectionTimers, GroupLinks, GroupRouter, GroupSpec, Proposal, RaftGroup,
     Throttle, Transport, unstamped,
 };
+use logd_proto::rpc::admin::{DescribeSearchRequest, Search};
 use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::broker_client::BrokerClient;
 use logd_proto::rpc::peer::envelope::Body;
@@ -157,6 +158,25 @@ impl Broker {
     }
 }
 
+/// The one call of the admin API that seeds make to each other before they bootstrap a cluster.
+fn discovery_route(status: watch::Receiver<Search>) -> Routes {
+    let describe = tower::service_fn(move |_: tonic::Request<DescribeSearchRequest>| {
+        std::future::ready(Ok::<_, tonic::Status>(tonic::Response::new(
+            status.borrow().clone(),
+        )))
+    });
+    let handler = move |request: axum::extract::Request| async move {
+        let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::<
+            Search,
+            DescribeSearchRequest,
+        >::default());
+        grpc.unary(describe, request).await
+    };
+    let path = "/logd.admin.v1.Admin/DescribeSearch";
+    let router = Routes::default().into_axum_router();
+    router.route(path, axum::routing::post(handler)).into()
+}
+
 /// Comes to its cluster as `node` has it.
 async fn come(
     home: &Home,
@@ -188,7 +208,8 @@ async fn come(
         router: exchange.clone(),
     };
     let rpc = RpcListener::bind(home.rpc).await.expect("its port");
-    tokio::spawn(rpc.serve(served, Routes::default(), std::future::pending()));
+    let (discovery, status) = watch::channel(Search::default());
+    tokio::spawn(rpc.serve(served, discovery_route(status), std::future::pending()));
     let peers = Peers::new(requests.clone(), detector);
     let links = GroupLinks {
         transport: Arc::new(peers.clone()),
@@ -220,8 +241,9 @@ async fn come(
         seeds,
         listeners: BTreeMap::new(),
     };
-    let cluster =
-        cluster::start_cluster(spec, around, &requests, &watch::Sender::default()).await?;
+    let starting = Box::pin(cluster::start_cluster(spec, around, &requests, &discovery));
+    let started = tokio::time::timeout(PATIENCE, starting).await;
+    let cluster = started.expect("a start that ends")?;
     let mut tasks = logd::tasks::TaskSupervisor::default();
     cluster.spawn_metadata_tasks(&mut tasks);
     tokio::spawn(async move { tasks.failed().await });
