@@ -3,9 +3,11 @@
 //! An empty broker with seeds creates a cluster only if `membership::bootstrap` allows it. A former member
 //! rejoins its own cluster and no other. A stale copy of a disk never takes part.
 
+mod baseline;
+
+use self::baseline::await_baseline;
 use super::handle::Cluster;
 use super::membership::announce::announce_address;
-use super::membership::baseline::await_baseline;
 use super::membership::context::{BrokerContext, BrokerSpec};
 use super::membership::discovery::{ClusterStartError, discover};
 use super::membership::file::MembershipFile;

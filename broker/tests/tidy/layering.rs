@@ -173,7 +173,13 @@ const CLUSTER: Layers = &[
     ),
     (
         "start",
-        &["handle", "membership", "metadata", "peer_requests"],
+        &[
+            "controller",
+            "handle",
+            "membership",
+            "metadata",
+            "peer_requests",
+        ],
     ),
     ("failover", &["leaders", "metadata", "metadata_client"]),
     ("leaders", &["liveness", "metadata", "metadata_client"]),

@@ -12,9 +12,9 @@ use kafka_wire_core::{ApiVersion, DecodeLimits, Decoder};
 
 use crate::fetch::{FetchRequest, FetchResponse};
 use crate::frame::{EncodedFrame, split_response};
+use crate::messages::ApiVersionsRequest;
 use crate::produce::{ProduceRequest, ProduceResponse};
 use crate::wire::{Gather, ReadError};
-use served::ApiKey;
 
 mod legacy;
 pub mod served;
@@ -251,7 +251,7 @@ pub fn decode_response<R: RequestResponsePair>(
     version: i16,
 ) -> Result<(i32, R::Response), DecodeError> {
     let flexible = R::Response::is_flexible(ApiVersion::new(version));
-    let header_is_flexible = flexible && R::API_KEY.value() != ApiKey::ApiVersions.code();
+    let header_is_flexible = flexible && R::API_KEY.value() != ApiVersionsRequest::API_KEY.value();
     let message = R::Response::NAME;
     let (correlation_id, body) =
         split_response(frame, header_is_flexible).map_err(|source| DecodeError::Malformed {

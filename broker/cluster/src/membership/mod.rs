@@ -8,7 +8,6 @@
 //! In the first three steps, [`stale_copy`] keeps an older copy of a data directory out.
 
 pub(super) mod announce;
-pub(super) mod baseline;
 pub(super) mod bootstrap;
 pub(super) mod cluster_id;
 pub(super) mod context;

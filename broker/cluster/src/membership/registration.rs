@@ -232,7 +232,7 @@ async fn await_handshake(context: &BrokerContext) {
 }
 
 /// Connects to the registered brokers. Until the metadata names any, those of the membership file stay.
-pub(super) fn connect_registered(metadata: &MetadataClient, context: &BrokerContext) {
+pub(crate) fn connect_registered(metadata: &MetadataClient, context: &BrokerContext) {
     let wanted = metadata.peer_addresses();
     if !wanted.is_empty() {
         context.peers.set(&wanted);

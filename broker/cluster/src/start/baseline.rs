@@ -2,20 +2,23 @@
 //!
 //! A new cluster begins at level 1, and the data of an old release has that release's level. Both rise here.
 
-use super::context::BrokerContext;
-use super::discovery::{ClusterStartError, SEED_POLL_INTERVAL};
-use super::registration::connect_registered;
 use crate::controller::Controller;
+use crate::membership::context::BrokerContext;
+use crate::membership::discovery::ClusterStartError;
+use crate::membership::registration::connect_registered;
 use crate::metadata::features::Told;
 use crate::metadata::level::FeatureLevel;
 use logd_replication::raft::ProposeError;
+use std::time::Duration;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
 const BASELINE: FeatureLevel = FeatureLevel::BASELINE;
 
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+
 /// Returns once the baseline is applied here, and raises the level meanwhile if this broker may.
-pub(crate) async fn await_baseline(
+pub(super) async fn await_baseline(
     controller: &Controller,
     context: &BrokerContext,
     is_new_cluster: bool,
@@ -42,7 +45,7 @@ pub(crate) async fn await_baseline(
             return Ok(());
         }
         connect_registered(metadata, context);
-        match timeout(SEED_POLL_INTERVAL, view.changed()).await {
+        match timeout(RETRY_INTERVAL, view.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => {
                 return Err(
