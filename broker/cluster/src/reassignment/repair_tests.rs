@@ -149,7 +149,7 @@ fn an_upgrade_repairs_no_earlier_rack_placement() {
         .map(|b| (b.replica, b.start))
         .collect();
     state.apply(Command::RaiseFeatureLevel {
-        level: FeatureLevel::REPLICA_PLACEMENT,
+        level: FeatureLevel::BASELINE,
         starts,
     });
     assert!(commands.iter().all(|command| state.admits(command).is_ok()));
