@@ -29,7 +29,7 @@ def is_acknowledged(bootstrap: str, topic: str, value: bytes, seconds: int = DEA
     producer = Producer(kit.client_options(bootstrap, **{"acks": acks, "enable.idempotence": acks == -1, "message.timeout.ms": seconds * 1000}))
     producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
     producer.flush(seconds + 1)
-    return errors == [None]
+    return len(errors) == 1 and errors[0] is None  # comparing a KafkaError with None leaves a stray TypeError behind
 
 
 def wait_for_values(bootstrap: str, topic: str, expected: list[bytes]) -> None:
