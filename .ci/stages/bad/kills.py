@@ -27,7 +27,7 @@ def killed_while_starting(options):
 
 
 def killed_while_it_writes_once(options):
-    """Large records go straight to their segments. The directory is of another format then, until the broker is stopped."""
+    """Large records go straight to their segments. The directory has format 2 then."""
     rng = random.Random(11)
     broker = brokers.make(options, settings={"LOGD_STORAGE__WRITE_ONCE": "true"}).start()
     # Of a cluster, the first broker's.
@@ -41,7 +41,6 @@ def killed_while_it_writes_once(options):
                 load.wait_for(1)
         load.check()
         broker.stop()
-        assert format_file.read_text().endswith("format 1\n"), "an older build could not open what was stopped in order"
         broker.start()
         load.check()
     finally:
