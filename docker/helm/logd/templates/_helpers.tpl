@@ -23,9 +23,9 @@
 {{- if regexMatch "^v?0\\.1\\.[0-5]($|[^0-9])" (.Values.image.version | default .Values.image.tag | default "") }}true{{ end -}}
 {{- end -}}
 
-{{/* Not empty if the hooks run. */}}
+{{/* Not empty if the hooks run. They also do if reused values lack their keys, so that the hook can refuse such an upgrade. */}}
 {{- define "logd.hasHooks" -}}
-{{- if .Values.hooks.enabled }}true{{ end -}}
+{{- if dig "enabled" true (.Values.hooks | default dict) }}true{{ end -}}
 {{- end -}}
 
 {{/* The ports of the optional services that listen beyond loopback, by name, as JSON. */}}
