@@ -24,7 +24,7 @@ impl StartStatus {
         Some(self.0.lock().as_ref()?.reason.clone())
     }
 
-    pub(super) fn set_waiting(&self, reason: String) {
+    pub(crate) fn set_waiting(&self, reason: String) {
         let mut wait = self.0.lock();
         let recently = wait.as_ref().map(|wait| wait.logged_at);
         let recently = recently.filter(|at| at.elapsed() < WAIT_LOG_INTERVAL);
