@@ -96,7 +96,7 @@ pub(super) async fn run_broker_queue(
             cluster.settings.request_timeout,
         )
         .await;
-        let completions = completions.clone();
+        let (completions, addr) = (completions.clone(), Arc::from(connection.addr()));
         tokio::spawn(async move {
             let response = match started {
                 Ok(reply) => reply.wait().await,
@@ -105,7 +105,7 @@ pub(super) async fn run_broker_queue(
             let completed = CompletedRequests {
                 node,
                 requests: 1,
-                outcomes: split_response(items, response),
+                outcomes: split_response(items, response.map(|response| (response, addr))),
             };
             // The producer may have ended, in which case its deliveries have failed already.
             completions.send(completed).ok();
@@ -148,41 +148,39 @@ fn by_topic(items: &[OutgoingBatch]) -> Vec<ProduceTopic> {
     topics.collect()
 }
 
+/// `response` comes with the address of its broker.
 fn split_response(
     items: Vec<OutgoingBatch>,
-    response: Result<ProduceResponse, RequestError>,
+    response: Result<(ProduceResponse, Arc<str>), RequestError>,
 ) -> Vec<SendOutcome> {
     let mut by_partition = HashMap::new();
-    let failed = match response {
-        Ok(response) => {
-            for topic in response.responses {
-                let name = topic.name;
-                for partition in topic.partition_responses {
-                    let partition_response = PartitionResponse {
-                        code: ErrorCode::from_code(partition.error_code),
-                        base_offset: partition.base_offset,
-                        invalid_records: partition.record_errors.len(),
-                        append_timestamp: partition.log_append_time_ms,
-                        message: partition.error_message.map(|text| text.into_string()),
-                    };
-                    by_partition.insert((name.clone(), partition.index), partition_response);
-                }
+    let responder = response.map(|(response, addr)| {
+        for topic in response.responses {
+            let name = topic.name;
+            for partition in topic.partition_responses {
+                let partition_response = PartitionResponse {
+                    code: ErrorCode::from_code(partition.error_code),
+                    base_offset: partition.base_offset,
+                    invalid_records: partition.record_errors.len(),
+                    append_timestamp: partition.log_append_time_ms,
+                    message: partition.error_message.map(|text| text.into_string()),
+                };
+                by_partition.insert((name.clone(), partition.index), partition_response);
             }
-            None
         }
-        Err(error) => Some(error),
-    };
+        addr
+    });
     let outcome = |item: OutgoingBatch| {
-        let result = match &failed {
-            Some(error) => Err(error.clone()),
+        let result = match &responder {
+            Err(error) => Err(error.clone()),
             // A response that omits the partition counts as a lost response.
-            None => by_partition
+            Ok(addr) => by_partition
                 .remove(&(
                     (&*item.topic_partition.topic).into(),
                     item.topic_partition.partition,
                 ))
                 .ok_or_else(|| RequestError::Closed {
-                    addr: Arc::clone(&item.topic_partition.topic),
+                    addr: Arc::clone(addr),
                     reason: "the response omits the partition".into(),
                 }),
         };
@@ -257,8 +255,10 @@ mod tests {
 
     #[test]
     fn a_batch_that_the_response_omits_may_be_retried() {
-        let outcomes = split_response(vec![item("a", 0)], Ok(ProduceResponse::default()));
+        let response = (ProduceResponse::default(), "kafka-1:9092".into());
+        let outcomes = split_response(vec![item("a", 0)], Ok(response));
         let error = outcomes[0].result.as_ref().unwrap_err();
         assert!(error.is_retriable(), "{error}");
+        assert!(error.to_string().contains("kafka-1:9092"), "{error}");
     }
 }
