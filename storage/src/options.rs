@@ -28,7 +28,7 @@ pub struct DiskOptions {
     /// Memory for entries that are not in their segment yet; beyond it the disk says that it is saturated.
     /// Recently copied entries are cached in the unused part.
     pub tail_budget_bytes: usize,
-    /// Free space below which [`crate::Space::accepting`] is false.
+    /// Free space below which [`crate::SpaceStatus::accepting`] is false.
     pub reserve_bytes: u64,
     /// The minimum size of a write to one segment that bypasses the WAL, once
     /// [`crate::Disk::enable_wal_bypass`] was called.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub struct DiskSpace {
     /// The disk accepts no new client data.
     pub is_full: bool,
-    /// What is left is kept from the groups that [yield space](crate::raft::Exchange::yielding_space).
+    /// What is left is kept from the groups that [yield space](crate::raft::GroupRouter::yielding_space).
     pub is_low: bool,
     /// Records may still be written if they block an entry that needs no space.
     pub has_reserve: bool,
