@@ -17,7 +17,7 @@ from pathlib import Path
 
 from harness.process import Process
 from harness.report import DEADLINE
-from runner.stages import ALL
+from runner.stages import BY_NAME
 
 from stages.manual_output import missing_line
 from stages.manual_procedures import Command, Progress, procedures_of, with_values
@@ -50,7 +50,7 @@ def commands_of(page: Path) -> list[Command]:
         for comment in block["marks"].splitlines():
             mark = MARK.fullmatch(comment.strip())
             assert mark, f"{page}:{number}: invalid mark; see .ci/README.md"
-            assert mark["stage"] in (None, *(stage.family for stage in ALL)), f"{page}:{number}: there is no stage {mark['stage']}"
+            assert mark["stage"] in (None, *(stage.family for stage in BY_NAME.values())), f"{page}:{number}: there is no stage {mark['stage']}"
             marked = [line for line in lines if (mark["only"] or "") in line]
             assert marked, f"{page}:{number}: the mark matches no command"
             exemptions |= dict.fromkeys(marked, f"{mark['kind']}: {mark['reason']}")
