@@ -355,7 +355,7 @@ def wiped_disk(day):
 
 @scenario(brokers=(3,))
 def yesterdays_files(day):
-    """One broker comes back with the files that it had some time ago."""
+    """One broker comes back with the files that it had some time ago. It is refused at every start, until its disk is emptied."""
     broker = day.follower()
     day.note(f"SIGTERM {broker.name}, and a copy of its files")
     broker.stop()
@@ -366,6 +366,12 @@ def yesterdays_files(day):
     day.note(f"kill -9 {broker.name}, and the copy put back")
     broker.kill()
     faults.put_back(broker, copy)
+    for starts in (1, 2):
+        day.restart(broker)
+        until(DEADLINE, f"{broker.name} refuses to start", lambda: not broker.alive())
+        assert broker.log_text().count("the data directory is an older copy") == starts, broker.log_tail(15)
+    day.note(f"{broker.name}: its disk is wiped")
+    faults.wipe(broker)
     day.restart(broker)
     day.wait(10)
 
