@@ -113,7 +113,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         }) => say(&check(&cli.settings)?),
         Some(Command::Healthcheck) => {
             let verdict = healthcheck::ask(cli.settings.resolve()?.admin.addr);
-            say(&format!("{verdict}\n"))?;
+            // The exit code is the verdict's.
+            let _ = say(&format!("{verdict}\n"))?;
             Ok(ExitCode::from(u8::from(verdict != Verdict::Ready)))
         }
         Some(Command::RecoverMetadata { accept_data_loss }) => {

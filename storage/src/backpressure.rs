@@ -110,7 +110,7 @@ impl WriteBudget {
             && uncopied_bytes + bytes as u64 <= (budget / RESERVE_SHARE_DIVISOR) as u64
             && self.wal_bytes() <= self.options.wal_budget_bytes / 8 * 7
             && used
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, take)
                 .is_ok()
     }
 

@@ -232,7 +232,7 @@ fn padded<const N: usize>(bytes: &[u8]) -> [u8; N] {
 fn n_fold(label: [u8; 5]) -> [u8; BLOCK_BYTES] {
     let label = u64::from_be_bytes(padded(&label)) >> 24;
     let mut copies = [0; 5 * BLOCK_BYTES];
-    for (index, copy) in copies.chunks_exact_mut(5).enumerate() {
+    for (index, copy) in copies.as_chunks_mut::<5>().0.iter_mut().enumerate() {
         let by = 13 * index % 40;
         copy.copy_from_slice(&((label >> by) | (label << (40 - by))).to_be_bytes()[3..]);
     }

@@ -176,7 +176,7 @@ pub async fn follow_early(
             apply_early(&now.config, &member.links.throttle, rpc_mode);
         });
         if view.changed().await.is_err() {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

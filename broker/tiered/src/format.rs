@@ -336,8 +336,13 @@ pub fn decode_block(
 ) -> impl Iterator<Item = Result<StoredBatch, BatchError>> + use<> {
     let batches = payload.split_to(payload.len().min(block.records.bytes as usize));
     let starts: HashSet<(i64, i64)> = payload
-        .chunks_exact(16)
-        .map(|mut pair| (pair.get_i64(), pair.get_i64()))
+        .as_chunks::<16>()
+        .0
+        .iter()
+        .map(|pair| {
+            let mut pair = &pair[..];
+            (pair.get_i64(), pair.get_i64())
+        })
         .collect();
     let mut is_aborted = abort_tracker(starts);
     RecordBatches::from_slices(vec![batches]).map(move |batch| {

@@ -104,7 +104,7 @@ impl TransactionValue {
         out.i16(self.producer_epoch);
         out.i32(self.timeout_ms);
         out.own().extend_from_slice(&self.status.to_be_bytes());
-        let partitions = Some(self.partitions.len()).filter(|_| self.status != 0);
+        let partitions = (self.status != 0).then_some(self.partitions.len());
         out.array_length(true, partitions);
         for (topic, indexes) in &self.partitions {
             out.string(true, topic);

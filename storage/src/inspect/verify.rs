@@ -468,7 +468,7 @@ impl Verifier<'_> {
                 }
                 LogEntryKind::Control(_) => {}
             }
-            last = Some(index_entry).filter(|_| readable == known.entry_count);
+            last = (readable == known.entry_count).then_some(index_entry);
         }
         last
     }

@@ -22,7 +22,7 @@ use std::time::SystemTime;
 /// `rustix` 1.1 has both bits.
 const DSYNC: OFlags = {
     let both = OFlags::SYNC.bits();
-    OFlags::from_bits_retain(both & both.wrapping_neg())
+    OFlags::from_bits_retain(both.isolate_lowest_one())
 };
 
 #[derive(Debug, Default, Clone, Copy)]

@@ -306,7 +306,7 @@ fn encode_head<'a>(
     let (header, descriptors) = out[..payloads_at].split_at_mut(HEADER_BYTES);
     let mut payload_bytes = 0;
     for ((key, operation), descriptor) in
-        operations.zip(descriptors.chunks_exact_mut(DESCRIPTOR_BYTES))
+        operations.zip(descriptors.as_chunks_mut::<DESCRIPTOR_BYTES>().0)
     {
         descriptor.copy_from_slice(&operation.encode_descriptor(key));
         payload_bytes += operation.payload_len() as u64;
@@ -365,7 +365,7 @@ impl GroupHeader {
         }
         let mut at = payloads_at;
         let mut operations = Vec::with_capacity(self.operations as usize);
-        for descriptor in descriptors.chunks_exact(DESCRIPTOR_BYTES) {
+        for descriptor in descriptors.as_chunks::<DESCRIPTOR_BYTES>().0 {
             let end = at.checked_add(u32_at(descriptor, 56) as usize)?;
             let payload = (end <= group.len()).then(|| group.slice(at..end))?;
             // The partial block of a bypassed entry carries its own checksum.
@@ -506,7 +506,8 @@ pub(crate) fn decode_partial_block(payload: &Bytes) -> Option<Bytes> {
 /// For each operation of a group, the log it deletes, if it does; from the descriptors alone.
 pub(crate) fn deletions(group: &[u8]) -> impl Iterator<Item = Option<LogKey>> {
     let descriptors = group.get(HEADER_BYTES..).unwrap_or_default();
-    descriptors.chunks_exact(DESCRIPTOR_BYTES).map(|b| {
+    let (descriptors, _) = descriptors.as_chunks::<DESCRIPTOR_BYTES>();
+    descriptors.iter().map(|b| {
         let mut topic = [0; 16];
         topic.copy_from_slice(&b[8..24]);
         (b[0] == DELETE).then(|| LogKey {

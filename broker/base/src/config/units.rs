@@ -282,7 +282,7 @@ mod tests {
             if let Some(text) = unit.shown(number) {
                 let spelled = spelled(&text, &upper, blanks);
                 let may_be_months = spelled.trim_end().ends_with('M');
-                prop_assert_eq!(unit.read(&spelled).ok(), Some(number).filter(|_| !may_be_months), "{}", text);
+                prop_assert_eq!(unit.read(&spelled).ok(), (!may_be_months).then_some(number), "{}", text);
             }
         }
 

@@ -59,8 +59,7 @@ fn topic(
 ) -> TopicData {
     let partitions = requested.partitions.iter().map(|p| {
         let index = p.partition_index;
-        let failed =
-            |index, code, why: String| failed(index, code, Some(why).filter(|_| has_details));
+        let failed = |index, code, why: String| failed(index, code, has_details.then_some(why));
         match quorum {
             _ if requested.topic_name.as_str() != METADATA || index != 0 => {
                 let why = format!("only {METADATA}-0 can be described");

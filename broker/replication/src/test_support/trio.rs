@@ -45,10 +45,9 @@ impl PeerLeases for TestNetwork {
 
     fn is_granted(&self, disk: DiskId) -> bool {
         let failing_lease_checks = &self.failing_lease_checks;
-        let failed =
-            failing_lease_checks.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
-                left.checked_sub(1)
-            });
+        let failed = failing_lease_checks.try_update(Ordering::AcqRel, Ordering::Acquire, |left| {
+            left.checked_sub(1)
+        });
         failed.is_err() && !self.without_lease.read().contains(&disk)
     }
 }

@@ -175,11 +175,9 @@ impl World {
 
     pub fn compare_replicas(&mut self, partition: u32) -> Result<(), String> {
         let mut replicas = Vec::new();
-        for broker in 0..self.brokers.len() {
-            let (Some(replica), Some(log)) = (
-                self.brokers[broker].partition(partition),
-                self.brokers[broker].log(partition),
-            ) else {
+        for (broker, process) in self.brokers.iter().enumerate() {
+            let (Some(replica), Some(log)) = (process.partition(partition), process.log(partition))
+            else {
                 continue;
             };
             let offsets = replica.offsets();

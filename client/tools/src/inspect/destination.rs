@@ -3,7 +3,7 @@
 
 use std::str::FromStr;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::times;
 
@@ -23,13 +23,13 @@ impl FromStr for Destination {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Destination, String> {
-        Destination::parse(text, &Zoned::now())
+        Destination::parse(text, &ZonedDateTime::now())
     }
 }
 
 impl Destination {
     /// Relative times count from `now`, and times without an offset are in its zone.
-    pub fn parse(text: &str, now: &Zoned) -> Result<Destination, String> {
+    pub fn parse(text: &str, now: &ZonedDateTime) -> Result<Destination, String> {
         match text {
             "start" | "beginning" | "earliest" => return Ok(Destination::Start),
             "end" | "latest" => return Ok(Destination::End),

@@ -8,7 +8,7 @@
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 /// `@` and a number: seconds below this, as `date +%s` prints them, and milliseconds from it on. As seconds it is
 /// the year 5138, as milliseconds March 1973.
@@ -24,11 +24,11 @@ const EXPECTED: &str = "expected a time such as -1h, '10 minutes ago', 2026-12-1
 
 /// Milliseconds since 1970, by this machine's clock and zone.
 pub fn milliseconds(text: &str) -> Result<i64, String> {
-    read(text, &Zoned::now())
+    read(text, &ZonedDateTime::now())
 }
 
 /// As [`milliseconds`], at a given moment in a given zone.
-pub fn read(text: &str, now: &Zoned) -> Result<i64, String> {
+pub fn read(text: &str, now: &ZonedDateTime) -> Result<i64, String> {
     let text = text.trim();
     let parsed = match without_utc(text) {
         Some(text) => parse(text, &now.with_time_zone(TimeZone::UTC)),
@@ -52,7 +52,7 @@ pub(crate) fn lowercase_units(text: &str) -> String {
     }
 }
 
-fn parse(text: &str, now: &Zoned) -> Result<i64, String> {
+fn parse(text: &str, now: &ZonedDateTime) -> Result<i64, String> {
     if text.eq_ignore_ascii_case("now") {
         return Ok(now.timestamp().as_millisecond());
     }
@@ -113,7 +113,7 @@ fn unix_time(number: i64, now: i64) -> Option<i64> {
 }
 
 /// The time that long before `now`, if the text is a duration.
-fn ago(text: &str, now: &Zoned) -> Result<Option<i64>, String> {
+fn ago(text: &str, now: &ZonedDateTime) -> Result<Option<i64>, String> {
     let Ok(span) = lowercase_units(text).parse::<Span>() else {
         return Ok(None);
     };
@@ -128,7 +128,7 @@ fn ago(text: &str, now: &Zoned) -> Result<Option<i64>, String> {
 }
 
 /// A day, a time of today, or both.
-fn local(text: &str, now: &Zoned) -> Option<DateTime> {
+fn local(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
     let today = now.date();
     match text.to_ascii_lowercase().as_str() {
         "today" => return Some(today.to_datetime(Time::midnight())),
@@ -188,7 +188,9 @@ pub fn format_in_zone(milliseconds: i64, zone: &TimeZone) -> String {
         0 => "%Y-%m-%d %H:%M:%S%:z",
         _ => "%Y-%m-%d %H:%M:%S%.3f%:z",
     };
-    at.to_zoned(zone.clone()).strftime(format).to_string()
+    at.to_zoned_datetime(zone.clone())
+        .strftime(format)
+        .to_string()
 }
 
 /// Formats milliseconds since 1970 as `2026-12-17T09:00:00.000Z`, for programs. Returns `None` for
@@ -204,7 +206,7 @@ mod tests {
     use super::*;
 
     /// Thursday, 17 December 2026, 12:30 in Berlin.
-    fn now() -> Zoned {
+    fn now() -> ZonedDateTime {
         let now = "2026-12-17T12:30:00+01:00[Europe/Berlin]";
         now.parse().unwrap()
     }
@@ -296,7 +298,7 @@ mod tests {
             "{skipped}"
         );
         assert_eq!(round_trip("2026-10-25 02:30"), "2026-10-25 02:30:00+02:00");
-        let later: Zoned = "2026-10-25T02:30:00+01:00[Europe/Berlin]".parse().unwrap();
+        let later: ZonedDateTime = "2026-10-25T02:30:00+01:00[Europe/Berlin]".parse().unwrap();
         assert_eq!(read("now", &later), Ok(later.timestamp().as_millisecond()));
     }
 

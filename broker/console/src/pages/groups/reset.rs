@@ -69,7 +69,7 @@ impl ResetForm {
     }
 
     fn destination(&self) -> Result<Destination, FormError> {
-        let now = Timestamp::now().to_zoned(TimeZone::UTC);
+        let now = Timestamp::now().to_zoned_datetime(TimeZone::UTC);
         let parsed = Destination::parse(&format::ungrouped(&self.to), &now);
         parsed.map_err(|why| self.invalid_position(&why))
     }

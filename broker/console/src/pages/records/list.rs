@@ -113,7 +113,7 @@ impl RecordExcerpt {
 }
 
 fn select(query: &ListQuery, topic: &TopicInfo) -> Result<Selection, FormError> {
-    let now = Timestamp::now().to_zoned(TimeZone::UTC);
+    let now = Timestamp::now().to_zoned_datetime(TimeZone::UTC);
     Selection::parse(query, topic::partition_count(topic), &now)
 }
 

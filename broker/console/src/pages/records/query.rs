@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use logd_client_tools::inspect::destination::Destination;
 
 use super::super::payload::Format;
@@ -31,7 +31,11 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub fn parse(query: &ListQuery, partition_count: i32, now: &Zoned) -> Result<Self, FormError> {
+    pub fn parse(
+        query: &ListQuery,
+        partition_count: i32,
+        now: &ZonedDateTime,
+    ) -> Result<Self, FormError> {
         let given = |name| query.get(name).filter(|value| !value.is_empty());
         let partitions = match given("partition") {
             None => 0..partition_count.min(PARTITIONS_MAX),

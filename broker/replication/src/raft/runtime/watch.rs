@@ -5,7 +5,7 @@
 
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::{OptionalSend, OptionalSync};
-use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
+use parking_lot::{MappedRecursiveRwLockReadGuard, RecursiveRwLock, RecursiveRwLockReadGuard};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -22,7 +22,7 @@ struct Shared<T> {
     version: AtomicU64,
     /// See [`Receiver::freeze`].
     is_frozen: AtomicBool,
-    state: RwLock<State<T>>,
+    state: RecursiveRwLock<State<T>>,
 }
 
 #[repr(C)]
@@ -51,7 +51,7 @@ pub struct Receiver<T> {
 impl Watch for WatchChannel {
     type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
     type Receiver<T: OptionalSend + OptionalSync> = Receiver<T>;
-    type Ref<'a, T: OptionalSend + 'a> = MappedRwLockReadGuard<'a, T>;
+    type Ref<'a, T: OptionalSend + 'a> = MappedRecursiveRwLockReadGuard<'a, T>;
 
     fn channel<T: OptionalSend + OptionalSync>(value: T) -> (Sender<T>, Receiver<T>) {
         let shared = Arc::new(Shared {
@@ -59,7 +59,7 @@ impl Watch for WatchChannel {
             receivers: AtomicU32::new(0),
             version: AtomicU64::new(0),
             is_frozen: AtomicBool::new(false),
-            state: RwLock::new(State {
+            state: RecursiveRwLock::new(State {
                 waiters: Vec::new(),
                 last_waiter_id: 0,
                 value,
@@ -103,8 +103,8 @@ impl<T: Send + Sync> WatchSender<WatchChannel, T> for Sender<T> {
         modified
     }
 
-    fn borrow_watched(&self) -> MappedRwLockReadGuard<'_, T> {
-        RwLockReadGuard::map(self.0.state.read_recursive(), |state| &state.value)
+    fn borrow_watched(&self) -> MappedRecursiveRwLockReadGuard<'_, T> {
+        RecursiveRwLockReadGuard::map(self.0.state.read(), |state| &state.value)
     }
 
     fn subscribe(&self) -> Receiver<T> {
@@ -173,14 +173,14 @@ impl<T: Send + Sync> WatchReceiver<WatchChannel, T> for Receiver<T> {
         poll_fn(|cx| self.poll_changed(cx))
     }
 
-    fn borrow_watched(&self) -> MappedRwLockReadGuard<'_, T> {
-        RwLockReadGuard::map(self.shared.state.read_recursive(), |state| &state.value)
+    fn borrow_watched(&self) -> MappedRecursiveRwLockReadGuard<'_, T> {
+        RecursiveRwLockReadGuard::map(self.shared.state.read(), |state| &state.value)
     }
 
-    fn borrow_and_update(&mut self) -> MappedRwLockReadGuard<'_, T> {
-        let state = self.shared.state.read_recursive();
+    fn borrow_and_update(&mut self) -> MappedRecursiveRwLockReadGuard<'_, T> {
+        let state = self.shared.state.read();
         self.seen_version = self.version();
-        RwLockReadGuard::map(state, |state| &state.value)
+        RecursiveRwLockReadGuard::map(state, |state| &state.value)
     }
 }
 
