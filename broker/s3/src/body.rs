@@ -11,7 +11,8 @@ use futures_util::{Stream, StreamExt, TryStreamExt};
 use http_body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use s3s::dto::StreamingBlob;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::stream::aws_chunked_stream::AwsChunkedStreamError::{self, Incomplete, LengthMismatch};
+use s3s::{S3Error, S3Result, StdError, s3_error};
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -172,10 +173,16 @@ impl RequestBody {
         }
         let reader = self.reader.clone();
         let verified = futures_util::stream::iter(through_s3s).flatten();
-        // s3s's error types are private. The framing has been checked, so what remains is a signature.
-        let classify = move |_| match reader.lock().end {
-            Some(Err(error)) => error.into(),
-            _ => s3_error!(SignatureDoesNotMatch, "a chunk's signature is wrong"),
+        // The framing has been checked, so what remains is the length or a signature.
+        let classify = move |error: StdError| {
+            let end = reader.lock().end;
+            match (end, error.downcast_ref::<AwsChunkedStreamError>()) {
+                (Some(Err(error)), _) => error.into(),
+                (_, Some(Incomplete | LengthMismatch)) => {
+                    s3_error!(IncompleteBody, "the chunks do not match {DECODED_LENGTH}")
+                }
+                _ => s3_error!(SignatureDoesNotMatch, "a chunk's signature is wrong"),
+            }
         };
         verified.map_err(classify).boxed()
     }

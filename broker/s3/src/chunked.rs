@@ -1,7 +1,7 @@
 //! The framing of `aws-chunked` bodies. Pure.
 //!
-//! s3s 0.14 holds each chunk in memory, whatever its size, and accepts a body that ends before its final chunk. So unsigned
-//! chunks, which may be as large as the object, are decoded here. Signed ones are checked here before s3s verifies them.
+//! s3s decodes chunks only if the request is signed in a header, and accepts a body that ends before its final chunk. So
+//! unsigned chunks are decoded here. Signed ones, which s3s holds in memory, are checked here before s3s verifies them.
 
 use bytes::{Buf, Bytes};
 

@@ -5,7 +5,7 @@ use crate::body::RequestBody;
 use crate::context::RequestContext;
 use crate::cors::CorsPolicy;
 use crate::errors::unsupported;
-use crate::handlers::Handlers;
+use crate::handlers::{Document, Handlers};
 use crate::head::{RequestHead, strip_for_operation};
 use crate::host_usage::HostUsage;
 use crate::hosts::{CheckedHost, HostGuard, HostNames};
@@ -19,6 +19,7 @@ use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_RANGE, EXPECT};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use s3s::access::{S3Access, S3AccessContext};
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, S3Error, S3Result, s3_error};
 use std::io;
@@ -72,7 +73,10 @@ impl Endpoint {
         host_usage: HostUsage,
     ) -> Self {
         let mut builder = S3ServiceBuilder::new(Handlers);
-        let signatures = SignatureVerifier::new(SecretLookup(secrets.clone()), &settings.hosts);
+        let config = Arc::new(StaticConfigProvider::new(Arc::new(s3s_config())));
+        builder.set_config(config.clone());
+        let signatures =
+            SignatureVerifier::new(SecretLookup(secrets.clone()), &settings.hosts, config);
         // Without it, s3s would skip the authorization.
         builder.set_auth(SecretLookup(secrets));
         if !settings.hosts.domains.is_empty() {
@@ -179,6 +183,21 @@ impl Endpoint {
     }
 }
 
+fn s3s_config() -> S3Config {
+    let mut config = S3Config::default();
+    // Every body passes through the custom route of `SignatureVerifier`.
+    config.custom_route_max_body_size = None;
+    // s3s would count the framing of chunks. `transfer::upload` limits the data.
+    config.put_object_max_size = None;
+    // The parameter `x-id` must not select another operation than the rest of the request does.
+    config.operation_id_routing = false;
+    // `SignatureVerifier` relies on these: other services and kinds of signature fail in other ways.
+    config.sig_v4_allowed_services = vec!["s3".to_owned()];
+    config.enable_sig_v2 = false;
+    config.allow_post_signature = false;
+    config
+}
+
 impl Answer {
     /// Refuses a request with 403 `AccessDenied`, and closes its connection.
     pub fn denied(reason: &str) -> Self {
@@ -211,13 +230,12 @@ fn close_after(response: &mut Response<Body>) {
 
 /// Does what a handler cannot make s3s do.
 fn complete(response: &mut Response<Body>) {
-    match response.status() {
-        // The answer to a HEAD.
-        StatusCode::OK if response.headers().contains_key(CONTENT_RANGE) => {
-            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-        }
-        StatusCode::NOT_MODIFIED => *response.body_mut() = Body::empty(),
-        _ => {}
+    // The answer to a HEAD.
+    if response.status() == StatusCode::OK && response.headers().contains_key(CONTENT_RANGE) {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+    }
+    if let Some(Document(xml)) = response.extensions_mut().remove::<Document>() {
+        *response.body_mut() = xml.into();
     }
     // Only XML is in memory; objects are streams.
     if let Some(xml) = response.body().bytes()

@@ -1,7 +1,7 @@
 //! The headers and query of a request, and the checks on them that s3s lacks. Pure.
 //!
-//! s3s accepts Signature V2, buffers POST forms before it authenticates them, treats incomplete credentials as none, lets a
-//! presigned URL live for ever, and ignores headers that are unsigned or unknown.
+//! s3s reads POST forms before it authorizes them, treats incomplete credentials as none, accepts a signature that omits the
+//! host, and ignores unknown headers. It refuses Signature V2 without the message on which clients switch to V4.
 
 use crate::checksum::Algorithm;
 use crate::errors::unsupported;
@@ -230,8 +230,8 @@ pub(crate) fn strip_for_operation(request: &mut request::Parts) -> S3Result {
     Ok(())
 }
 
-/// s3s leaves values that are not UTF-8 out of the signature. Such a value could be put before a signed one, and would hide
-/// it from [`RequestHead::header`]. The payload's hash need not be among the signed headers, so it must not repeat either.
+/// A value that is not UTF-8 would hide a later one from [`RequestHead::header`]. The payload's hash need not be among the
+/// signed headers, so it must not repeat.
 fn check_unambiguous(headers: &HeaderMap) -> S3Result {
     let mut all = headers.iter();
     if let Some((name, _)) = all.find(|(_, value)| str::from_utf8(value.as_bytes()).is_err()) {

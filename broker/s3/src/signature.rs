@@ -8,18 +8,25 @@ use crate::body::RequestBody;
 use crate::head::RequestHead;
 use crate::hosts::HostNames;
 use async_trait::async_trait;
-use http::{Extensions, HeaderMap, Method, Request, Response, Uri, request};
+use http::{Extensions, HeaderMap, Method, Request, Response, StatusCode, Uri, request};
 use parking_lot::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
+use s3s::config::S3ConfigProvider;
 use s3s::route::S3Route;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, S3, S3Error, S3Request, S3Response, S3Result, s3_error};
+use std::cell::Cell;
 use std::sync::Arc;
 
 /// How the error begins with which s3s refuses a region outside `[a-z0-9-]+`, such as s3cmd's `US`. It checks the region only
 /// after it has accepted the signature, which the tests of the endpoint confirm with a wrong secret.
 const REGION_REFUSAL: &[u8] = b"<?xml version=\"1.0\" encoding=\"UTF-8\"?>\
     <Error><Code>InvalidRequest</Code><Message>invalid credential region: ";
+
+tokio::task_local! {
+    /// The access key whose secret s3s has been given for the current request.
+    static LOOKED_UP: Cell<Option<String>>;
+}
 
 /// A request that is unsigned or correctly signed.
 pub(crate) struct Verified {
@@ -34,8 +41,13 @@ type VerifiedSlot = Arc<Mutex<Option<Verified>>>;
 pub(crate) struct SignatureVerifier(S3Service);
 
 impl SignatureVerifier {
-    pub fn new(secrets: SecretLookup, hosts: &HostNames) -> Self {
+    pub fn new(
+        secrets: SecretLookup,
+        hosts: &HostNames,
+        config: Arc<dyn S3ConfigProvider>,
+    ) -> Self {
         let mut builder = S3ServiceBuilder::new(NoOperations);
+        builder.set_config(config);
         builder.set_auth(secrets);
         builder.set_host(hosts.clone());
         builder.set_route(NoOperations);
@@ -51,17 +63,24 @@ impl SignatureVerifier {
     ) -> S3Result<Result<Verified, Response<Body>>> {
         let slot = VerifiedSlot::default();
         parts.extensions.insert(slot.clone());
+        let is_head = parts.method == Method::HEAD;
         let request = Request::from_parts(parts, Body::http_body(body.clone()));
-        let response = Box::pin(self.0.call(request)).await;
+        let call = Box::pin(self.0.call(request));
+        let call = async move { (call.await, LOOKED_UP.with(Cell::take)) };
+        let (response, looked_up) = LOOKED_UP.scope(Cell::new(None), call).await;
         let response = response.map_err(|_| s3_error!(InternalError))?;
         if let Some(verified) = slot.lock().take() {
             return Ok(Ok(verified));
         }
         let xml = response.body().bytes().unwrap_or_default();
-        match head
-            .access_key_id()
-            .filter(|_| xml.starts_with(REGION_REFUSAL))
-        {
+        let only_region_refused = match is_head {
+            // The error has no body. From the lookup of the secret until it has accepted the signature, s3s refuses only with
+            // 403 or 501. Every upgrade of s3s must confirm this in its `ops/signature.rs`.
+            true => response.status() == StatusCode::BAD_REQUEST,
+            false => xml.starts_with(REGION_REFUSAL),
+        };
+        let signer = head.access_key_id();
+        match signer.filter(|id| only_region_refused && looked_up.as_deref() == Some(*id)) {
             None => Ok(Err(response)),
             // Only s3s can verify them, and it has dropped the stream that would.
             Some(_) if body.has_signed_chunks() => Err(irregular_region()),
@@ -112,6 +131,10 @@ pub(crate) struct SecretLookup(pub Arc<dyn Secrets>);
 impl S3Auth for SecretLookup {
     async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
         let secret = self.0.secret_of(id).map(SecretKey::from);
+        if secret.is_some() {
+            // It is absent when s3s runs an operation.
+            let _ = LOOKED_UP.try_with(|slot| slot.set(Some(id.to_owned())));
+        }
         secret.ok_or_else(|| {
             s3_error!(
                 InvalidAccessKeyId,

@@ -1,6 +1,6 @@
 //! Operations on buckets.
 
-use super::output::{Reply, owner, private_acl};
+use super::output::{Reply, owner, private_acl, with_keys};
 use crate::conditions::timestamp;
 use crate::context::RequestContext;
 use crate::errors::{custom, unsupported};
@@ -29,14 +29,14 @@ pub(super) async fn list_buckets(
     let buckets = buckets.into_iter().take(limit).map(|bucket| Bucket {
         name: Some(bucket.name),
         creation_date: Some(timestamp(bucket.created_ms)),
-        bucket_region: None,
+        ..Bucket::default()
     });
-    Ok(S3Response::new(ListBucketsOutput {
+    with_keys(ListBucketsOutput {
         buckets: Some(buckets.collect()),
         continuation_token,
         owner: Some(owner(&context)),
         prefix: input.prefix,
-    }))
+    })
 }
 
 /// Any region is accepted.
@@ -53,6 +53,7 @@ pub(super) async fn create_bucket(
     context.requester.audit_change(&change);
     Ok(S3Response::new(CreateBucketOutput {
         location: Some(format!("/{}", input.bucket)),
+        ..CreateBucketOutput::default()
     }))
 }
 

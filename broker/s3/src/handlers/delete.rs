@@ -1,6 +1,6 @@
 //! DeleteObject and DeleteObjects.
 
-use super::output::Reply;
+use super::output::{Reply, with_keys};
 use crate::conditions;
 use crate::context::RequestContext;
 use crate::errors::unsupported;
@@ -52,11 +52,11 @@ pub(super) async fn delete_objects(
             Err(error) => errors.push(failure(key, &error.into())),
         }
     }
-    Ok(S3Response::new(DeleteObjectsOutput {
+    with_keys(DeleteObjectsOutput {
         deleted: Some(deleted),
         errors: Some(errors),
         ..DeleteObjectsOutput::default()
-    }))
+    })
 }
 
 fn condition(object: &ObjectIdentifier) -> S3Result<Condition> {

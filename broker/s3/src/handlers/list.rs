@@ -1,6 +1,6 @@
 //! Listings of objects, uploads and parts.
 
-use super::output::{Reply, etag, owner, with_checksum};
+use super::output::{Reply, etag, owner, with_checksum, with_keys};
 use crate::conditions::timestamp;
 use crate::context::RequestContext;
 use crate::head::{NULL_VERSION, check_version};
@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as TOKEN;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::*;
-use s3s::{S3Response, S3Result, s3_error};
+use s3s::{S3Result, s3_error};
 use std::sync::Arc;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -96,7 +96,7 @@ pub(super) async fn list_objects(
         limit: page_size(input.max_keys)?,
     };
     let page = context.store.list(&input.bucket, query).await?;
-    Ok(S3Response::new(ListObjectsOutput {
+    with_keys(ListObjectsOutput {
         name: Some(input.bucket),
         prefix: Some(encoding.encode(prefix)),
         marker: Some(encoding.encode(marker)),
@@ -108,7 +108,7 @@ pub(super) async fn list_objects(
         common_prefixes: Some(encoding.prefixes(page.common_prefixes)),
         encoding_type: input.encoding_type,
         ..ListObjectsOutput::default()
-    }))
+    })
 }
 
 pub(super) async fn list_objects_v2(
@@ -131,7 +131,7 @@ pub(super) async fn list_objects_v2(
     };
     let page = context.store.list(&input.bucket, query).await?;
     let owner = (input.fetch_owner == Some(true)).then(|| owner(&context));
-    Ok(S3Response::new(ListObjectsV2Output {
+    with_keys(ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: Some(encoding.encode(prefix)),
         start_after: input.start_after.map(|key| encoding.encode(key)),
@@ -145,7 +145,7 @@ pub(super) async fn list_objects_v2(
         common_prefixes: Some(encoding.prefixes(page.common_prefixes)),
         encoding_type: input.encoding_type,
         ..ListObjectsV2Output::default()
-    }))
+    })
 }
 
 /// Each object is its only version. Tools empty a bucket this way.
@@ -179,7 +179,7 @@ pub(super) async fn list_object_versions(
         owner: object.owner,
         ..ObjectVersion::default()
     });
-    Ok(S3Response::new(ListObjectVersionsOutput {
+    with_keys(ListObjectVersionsOutput {
         name: Some(input.bucket),
         prefix: Some(encoding.encode(prefix)),
         key_marker: Some(encoding.encode(key_marker)),
@@ -193,7 +193,7 @@ pub(super) async fn list_object_versions(
         common_prefixes: Some(encoding.prefixes(page.common_prefixes)),
         encoding_type: input.encoding_type,
         ..ListObjectVersionsOutput::default()
-    }))
+    })
 }
 
 pub(super) async fn list_multipart_uploads(
@@ -230,7 +230,7 @@ pub(super) async fn list_multipart_uploads(
         storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
         ..MultipartUpload::default()
     });
-    Ok(S3Response::new(ListMultipartUploadsOutput {
+    with_keys(ListMultipartUploadsOutput {
         bucket: Some(input.bucket),
         prefix: input.prefix.map(|prefix| encoding.encode(prefix)),
         delimiter: encoding.delimiter(input.delimiter),
@@ -244,7 +244,7 @@ pub(super) async fn list_multipart_uploads(
         common_prefixes: Some(encoding.prefixes(page.common_prefixes)),
         encoding_type: input.encoding_type,
         ..ListMultipartUploadsOutput::default()
-    }))
+    })
 }
 
 pub(super) async fn list_parts(
@@ -271,7 +271,7 @@ pub(super) async fn list_parts(
         with_checksum!(output, &part.digest.checksum, 0)
     });
     let last = page.parts.last().map_or(marker, |part| part.number as i32);
-    Ok(S3Response::new(ListPartsOutput {
+    with_keys(ListPartsOutput {
         bucket: Some(input.bucket),
         key: Some(input.key),
         upload_id: Some(input.upload_id),
@@ -286,7 +286,7 @@ pub(super) async fn list_parts(
         owner: Some(owner(&context)),
         storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
         ..ListPartsOutput::default()
-    }))
+    })
 }
 
 fn initiator(context: &RequestContext) -> Initiator {

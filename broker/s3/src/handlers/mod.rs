@@ -14,6 +14,8 @@ use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result, s3_error};
 use std::sync::Arc;
 
+pub(crate) use output::Document;
+
 pub(crate) struct Handlers;
 
 macro_rules! handlers {

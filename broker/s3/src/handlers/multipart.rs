@@ -1,6 +1,6 @@
 //! Creating, completing and aborting multipart uploads.
 
-use super::output::{Reply, etag, with_checksum};
+use super::output::{Reply, etag, with_checksum, with_keys};
 use crate::checksum::{Algorithm, Checksum, ChecksumKind};
 use crate::context::RequestContext;
 use crate::errors::unsupported;
@@ -69,14 +69,17 @@ pub(super) async fn create_multipart_upload(
     let metadata = metadata::encode(&context.head.headers, checksum)?;
     let (bucket, key) = (input.bucket, input.key);
     let id = context.store.create_upload(&bucket, &key, metadata).await?;
-    Ok(S3Response::new(CreateMultipartUploadOutput {
+    let mut response = with_keys(CreateMultipartUploadOutput {
         bucket: Some(bucket),
         key: Some(key),
         upload_id: Some(id.to_string()),
-        checksum_algorithm: checksum.map(|(a, _)| ChecksumAlgorithm::from_static(a.name())),
-        checksum_type: checksum.map(|(_, kind)| ChecksumType::from_static(kind.name())),
         ..CreateMultipartUploadOutput::default()
-    }))
+    })?;
+    if let Some((algorithm, kind)) = checksum {
+        response.output.checksum_algorithm = Some(ChecksumAlgorithm::from_static(algorithm.name()));
+        response.output.checksum_type = Some(ChecksumType::from_static(kind.name()));
+    }
+    Ok(response)
 }
 
 pub(super) async fn abort_multipart_upload(
@@ -124,7 +127,7 @@ pub(super) async fn complete_multipart_upload(
         ..CompleteMultipartUploadOutput::default()
     };
     let output = with_checksum!(output, &object.digest.checksum, object.parts.len());
-    Ok(S3Response::new(output))
+    with_keys(output)
 }
 
 /// Checks the client's list against the uploaded parts, and computes the object's ETag and checksum.
@@ -185,6 +188,21 @@ fn find<'a>(listed: &CompletedPart, uploaded: &'a [PartInfo]) -> Result<&'a Part
         None | Some("") => true,
         Some(text) => stored.is_some() && Checksum::parse(algorithm, text) == stored,
     });
+    // No part is stored with one of these.
+    let unsupported_checksums = [
+        &listed.checksum_md5,
+        &listed.checksum_sha512,
+        &listed.checksum_xxhash3,
+        &listed.checksum_xxhash64,
+        &listed.checksum_xxhash128,
+    ];
+    if unsupported_checksums
+        .into_iter()
+        .flatten()
+        .any(|text| !text.is_empty())
+    {
+        return Err(StoreError::InvalidPart(number));
+    }
     let etag_matches = listed.e_tag.as_ref().map(ETag::value) == Some(&part.digest.etag);
     match etag_matches && checksums_match {
         true => Ok(part),

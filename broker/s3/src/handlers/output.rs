@@ -2,11 +2,31 @@
 
 use crate::checksum::Checksum;
 use crate::context::RequestContext;
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use s3s::dto::{ETag, Grant, Grantee, Owner, Permission, Type};
-use s3s::{S3Response, S3Result};
+use s3s::xml::{Serialize, Serializer};
+use s3s::{S3Error, S3Response, S3Result};
 
 pub(super) type Reply<T> = S3Result<S3Response<T>>;
+
+/// In the extensions of a response, the XML that replaces its body.
+#[derive(Clone)]
+pub(crate) struct Document(pub Bytes);
+
+/// A response whose XML has keys or prefixes. They can contain control characters, which s3s refuses to send. So s3s gets an
+/// empty output, and the endpoint sends the [`Document`]. Fields that become headers must be set on the result.
+pub(super) fn with_keys<T: Serialize + Default>(output: T) -> Reply<T> {
+    let mut xml = Vec::new();
+    let mut serializer = Serializer::new(&mut xml);
+    serializer.decl().map_err(S3Error::internal_error)?;
+    output
+        .serialize(&mut serializer)
+        .map_err(S3Error::internal_error)?;
+    let mut response = S3Response::new(T::default());
+    response.extensions.insert(Document(xml.into()));
+    Ok(response)
+}
 
 pub(super) fn etag(value: &str) -> Option<ETag> {
     Some(ETag::Strong(value.to_owned()))

@@ -108,6 +108,22 @@ async fn any_region_works_and_its_signature_is_verified() {
                 "403 SignatureDoesNotMatch"
             );
         }
+        // The error of a HEAD has no body, so the port has only its status to go by.
+        let head = || s3.request("HEAD", "/box/k").region(region);
+        head().ok().await;
+        head().presigned(60).ok().await;
+        let forged = || impostor.request("HEAD", "/box/k").region(region);
+        let payload = |kind| forged().header("x-amz-content-sha256", kind);
+        for request in [
+            forged(),
+            forged().presigned(60),
+            forged().unsigned_header("x-amz-meta-a", "b"),
+            payload("malformed"),
+            payload("STREAMING-UNSIGNED-PAYLOAD-TRAILER"),
+        ] {
+            let outcome = request.outcome().await;
+            assert!(outcome.starts_with('4'), "{outcome}");
+        }
         let put = || s3.put("/box/k", "x").region(region);
         assert_eq!(
             put().signed_ago(3600).outcome().await,

@@ -70,15 +70,12 @@ impl<'a> Listing<'a> {
 }
 
 fn entries(page: ListObjectsV2Response) -> Vec<Entry> {
-    let objects = page.contents.into_iter().map(|object| {
-        let modified = object.last_modified.and_then(|text| text.parse().ok());
-        Entry {
-            key: object.key,
-            is_prefix: false,
-            size_bytes: object.size,
-            modified_at: modified.map(jiff::Timestamp::as_millisecond),
-            etag: object.etag.map(|text| etag::unquoted(&text).to_owned()),
-        }
+    let objects = page.contents.into_iter().map(|object| Entry {
+        key: object.key,
+        is_prefix: false,
+        size_bytes: object.size,
+        modified_at: object.last_modified.map(jiff::Timestamp::as_millisecond),
+        etag: object.etag.map(|text| etag::unquoted(&text).to_owned()),
     });
     let prefixes = page.common_prefixes.into_iter().map(|group| Entry {
         key: group.prefix,

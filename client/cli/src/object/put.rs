@@ -273,9 +273,15 @@ impl Upload<'_> {
         let bucket = self.client.bucket(self.location)?;
         let etags = etags.iter().map(String::as_str);
         let action = bucket.complete_multipart_upload(None, &self.location.key, id, etags);
+        let document = action.body().map_err(|error| {
+            Failure::new(
+                Exit::Failed,
+                format!("cannot complete {}: {error}", self.location),
+            )
+        })?;
         let request = S3Request::for_object(Method::Post, self.location)
             .query("uploadId", id)
-            .document(action.body());
+            .document(document);
         let parse = CompleteMultipartUploadResponse::parse;
         let completed = self.client.fetch(&request, parse).await?;
         let expected = etag::of_parts(md5s);

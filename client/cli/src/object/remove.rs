@@ -156,7 +156,10 @@ async fn delete_keys(
     if !bulk.is_empty() {
         let objects: Vec<_> = bulk.into_iter().map(ObjectIdentifier::new).collect();
         let bucket = client.bucket(within)?;
-        let (document, _) = bucket.delete_objects(None, objects.iter()).body_with_md5();
+        let body = bucket.delete_objects(None, objects.iter()).body_with_md5();
+        let (document, _) = body.map_err(|error| {
+            Failure::new(Exit::Failed, format!("cannot delete in {within}: {error}"))
+        })?;
         let request = S3Request::for_bucket(Method::Post, within).query("delete", "");
         let request = request.document(document);
         let response = client.fetch(&request, DeleteObjectsResponse::parse).await?;
