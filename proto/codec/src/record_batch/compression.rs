@@ -7,10 +7,10 @@
 pub(super) mod lz4;
 
 use std::borrow::Cow;
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 
 use flate2::bufread::MultiGzDecoder;
-use lz4_flex::frame::FrameDecoder;
+use lz4_flex::frame::{Error as Lz4Error, FrameDecoder};
 
 use super::pack::{Load, Packing};
 use super::snappy;
@@ -224,11 +224,37 @@ pub(super) fn gunzip(input: &[u8]) -> Gunzip<'_> {
     MultiGzDecoder::new(input)
 }
 
-pub(super) type Unlz4<'a> = FrameDecoder<NeverEnding<'a>>;
+/// Ends a frame at an empty stored block, as Java's clients do. The library refuses such a block.
+pub(super) struct Unlz4<'a>(FrameDecoder<NeverEnding<'a>>);
 
-/// An input whose end is an error. The library accepts it as the end of a frame; Java's clients
-/// need the end mark that belongs there, and cannot read on.
-pub(super) struct NeverEnding<'a>(&'a [u8]);
+impl BufRead for Unlz4<'_> {
+    #[inline]
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        self.0.fill_buf().or_else(|error| {
+            let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+            match cause {
+                Some(Lz4Error::InvalidBlockInfo) => Ok(&[][..]),
+                _ => Err(error),
+            }
+        })
+    }
+
+    #[inline]
+    fn consume(&mut self, bytes: usize) {
+        self.0.consume(bytes);
+    }
+}
+
+impl Read for Unlz4<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.fill_buf()?.read(into)?;
+        self.consume(bytes);
+        Ok(bytes)
+    }
+}
+
+/// An input whose end is an error. Java's clients need a frame's end mark, and cannot read on without it.
+struct NeverEnding<'a>(&'a [u8]);
 
 impl Read for NeverEnding<'_> {
     #[inline]
@@ -247,7 +273,7 @@ pub(super) fn unlz4(input: &[u8]) -> Result<Unlz4<'_>, CompressionError> {
     if !input.starts_with(lz4::MAGIC) {
         return Err(Compression::Lz4.malformed("not an LZ4 frame"));
     }
-    Ok(FrameDecoder::new(NeverEnding(input)))
+    Ok(Unlz4(FrameDecoder::new(NeverEnding(input))))
 }
 
 /// 128 MiB: the largest window of zstd's own levels, and what Kafka's clients read. Untouched pages of it

@@ -141,8 +141,15 @@ fn the_window_of_a_zstd_frame_counts_even_if_the_frame_is_small() {
         batch(Zstd, 20_000, move |records| {
             let bytes = records.len() as u32;
             let header = [0x28, 0xb5, 0x2f, 0xfd, 0x80, window];
-            let last_raw_block = &(bytes << 3 | 1).to_le_bytes()[..3];
-            [&header[..], &bytes.to_le_bytes(), last_raw_block, records].concat()
+            let mut frame = [&header[..], &bytes.to_le_bytes()].concat();
+            // zstd itself refuses a block that is larger than the window.
+            for raw_block in records[..records.len() - 3].chunks(1 << 10) {
+                frame.extend(&(raw_block.len() << 3).to_le_bytes()[..3]);
+                frame.extend(raw_block);
+            }
+            // The last block copies three zeros from 16,381 bytes back.
+            frame.extend([0x45, 0, 0, 0, 1, 0x54, 0, 14, 0, 0, 0x40]);
+            frame
         })
     };
     assert_accepted(&with_window(17 << 3));
