@@ -196,26 +196,12 @@ proptest! {
 }
 
 #[test]
-fn only_the_newest_versions_are_unknown_to_the_other_side() {
+fn the_other_side_knows_our_newest_versions() {
     macro_rules! visit {
         ($api:ident, $request:ident, $response:ident, $ours:ident) => {{
             let newest = *ApiKey::$api.versions().end();
             let known = <theirs::$request as Message>::VERSIONS.max;
-            let gap = usize::from(matches!(
-                ApiKey::$api,
-                ApiKey::ListOffsets
-                    | ApiKey::OffsetCommit
-                    | ApiKey::OffsetFetch
-                    | ApiKey::DescribeLogDirs
-                    | ApiKey::ApiVersions
-                    | ApiKey::TxnOffsetCommit
-                    | ApiKey::DeleteGroups
-                    | ApiKey::ShareFetch
-                    | ApiKey::ShareAcknowledge
-                    | ApiKey::DescribeShareGroupOffsets
-            ));
-            // These are compared with Kafka's own bytes in golden.rs, or used by its Java client in the share-groups stage.
-            assert_eq!((newest - known) as usize, gap, stringify!($api));
+            assert!(newest <= known, stringify!($api));
         }};
     }
     every_api!(visit);

@@ -97,7 +97,8 @@ fn an_lz4_block_ends_with_five_literals() {
                 &zeros[..],
             ]
             .concat();
-            let header = &compress(Lz4, records).unwrap()[..7];
+            // Independent blocks of 64 KiB, without a content size.
+            let header = &b"\x04\x22\x4d\x18\x60\x40\x82"[..];
             [header, &(block.len() as u32).to_le_bytes(), &block, &[0; 4]].concat()
         })
     };
