@@ -30,8 +30,8 @@ use super::placement_controller::decommission::Decommissioner;
 use super::placement_controller::repair::PlacementRepairer;
 use super::producer_ids::ProducerIdAllocator;
 use super::reassignment::copies::CopyMonitor;
-use super::reassignment::moves::ReassignmentTask;
 use super::reassignment::planner::ReassignmentPlanner;
+use super::replica_controller::ReplicaController;
 use super::replicas::acknowledged::AcknowledgedPositions;
 use super::replicas::reconcile::{ReplicaReconciler, SpecOf};
 use crate::data_dir::DataDir;
@@ -126,6 +126,7 @@ impl Cluster {
             may_vote: Arc::new(move || stale_disk_check.is_done()),
             leaderless_reported: Notify::default(),
             first_elections: Mutex::default(),
+            disk_is_degraded: watch::Sender::new(false),
         });
         let load = Arc::new(LoadMonitor {
             metadata: metadata.clone(),
@@ -353,9 +354,6 @@ impl Cluster {
         tasks.spawn("relayed-claims", self, |c| {
             c.leadership.clone().fetch_relayed_claims()
         });
-        tasks.spawn("preferred-leaders", self, |c| {
-            c.leadership.clone().restore_preferred_leaders()
-        });
         let queue = claims.clone();
         tasks.spawn("stalled-writes", self, move |c| {
             monitor_stalled_writes(c.leadership.clone(), c.registry.clone(), queue.clone())
@@ -363,18 +361,13 @@ impl Cluster {
         let failover = TwoReplicaFailoverTask::new(self.failover.clone(), self.registry.clone());
         tasks.spawn_critical("two-replica-failover", failover.run());
         tasks.spawn("controller-monitor", &self.failover, monitor_controller);
-        tasks.spawn("reassignments", self, move |c| {
-            let reassignments = ReassignmentTask {
-                metadata: c.metadata.clone(),
-                failover: c.failover.clone(),
-                leadership: c.leadership.clone(),
-                detector: c.peers.detector().clone(),
-                registry: c.registry.clone(),
-                claims: claims.clone(),
-                copies: c.copies.clone(),
-            };
-            reassignments.run()
+        let replicas = Arc::new(ReplicaController {
+            leadership: self.leadership.clone(),
+            failover: self.failover.clone(),
+            claims,
+            copies: self.copies.clone(),
         });
+        tasks.spawn("replica-controller", &replicas, ReplicaController::run);
         tasks.spawn("write-rates", self, |c| {
             c.balancer.clone().sample_write_rates()
         });

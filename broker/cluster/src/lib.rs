@@ -8,6 +8,7 @@
 //! | [`Decommissioner`], [`PlacementRepairer`] | On the same broker: empty leaving brokers, and repair fragile placements |
 //! | [`ReplicaReconciler`] | Opens, rebuilds and deletes the local replicas |
 //! | [`LeadershipManager`] | Finds, announces and transfers partition leaders |
+//! | `ReplicaController` | Changes the members and leaders of the groups that this broker leads |
 //! | [`BrokerQuery`] | Calls the operator's services on other brokers |
 //! | [`TopicAdmin`] and the other admins | Validate requests, and turn them into commands |
 
@@ -33,6 +34,7 @@ mod placement_controller;
 mod producer_ids;
 mod query;
 mod reassignment;
+mod replica_controller;
 mod replica_selector;
 mod replicas;
 mod start;

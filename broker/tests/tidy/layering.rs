@@ -84,8 +84,13 @@ const CLUSTER: Layers = &[
             "placement_controller",
             "producer_ids",
             "reassignment",
+            "replica_controller",
             "replicas",
         ],
+    ),
+    (
+        "replica_controller",
+        &["failover", "leaders", "metadata", "reassignment"],
     ),
     (
         "forced_recovery",
@@ -163,13 +168,7 @@ const CLUSTER: Layers = &[
     ),
     (
         "reassignment",
-        &[
-            "failover",
-            "leaders",
-            "liveness",
-            "metadata",
-            "metadata_client",
-        ],
+        &["leaders", "liveness", "metadata", "metadata_client"],
     ),
     (
         "start",

@@ -1,7 +1,7 @@
 //! Starts and cancels partition reassignments, on any broker.
 //!
 //! A reassignment is accepted when its command is applied. The partition's leader then carries it out
-//! (`reassignment::moves`).
+//! (`replica_controller`).
 
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::table::LeaderTable;

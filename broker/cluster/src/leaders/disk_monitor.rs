@@ -9,9 +9,6 @@
 use super::election::ElectionHost;
 use super::manager::LeadershipManager;
 use super::policy::stall::{DiskStall, STALL_CHECK_INTERVAL, has_healthy_majority};
-use super::policy::transfer::TransferReason;
-use super::transfer::CONCURRENT_TRANSFERS_MAX;
-use futures_util::StreamExt;
 use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -30,7 +27,6 @@ const SLOW_SYNCS_MIN: usize = 5;
 /// Older syncs do not count.
 const WINDOW_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// How often leaderships are looked at while the disk is slow.
 const SLOW_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The last syncs of this broker's disk.
@@ -77,47 +73,27 @@ impl SyncLatencies {
     }
 }
 
-/// Transfers this broker's leaderships while its disk is slow or full and another's is not.
+/// Tells the peers and the replica controller whether this broker's disk is slow or full.
 pub async fn monitor_slow_disk(
     leadership: Arc<LeadershipManager>,
     syncs: Arc<SyncLatencies>,
     disk: Disk,
 ) {
-    let (detector, mut slow) = (&leadership.detector, false);
+    let (detector, is_degraded) = (&leadership.detector, &leadership.disk_is_degraded);
     loop {
         tokio::time::sleep(SLOW_CHECK_INTERVAL).await;
         let full = !disk.space().accepting;
-        let was = std::mem::replace(&mut slow, full || syncs.are_slow());
+        let slow = full || syncs.are_slow();
         detector.set_own_disk_slow(slow);
-        match (was, slow) {
-            (false, true) => warn!(
+        let has_changed = is_degraded.send_if_modified(|was| std::mem::replace(was, slow) != slow);
+        match (has_changed, slow) {
+            (true, true) => warn!(
                 full,
                 slower_than_ms = SLOW_SYNC.as_millis() as u64,
                 "the disk is slow or full: transferring leadership to other brokers"
             ),
             (true, false) => info!("the disk is no longer slow or full"),
             _ => {}
-        }
-        if slow {
-            let led: Vec<_> = leadership
-                .registry
-                .all()
-                .into_iter()
-                .filter(|p| p.election_state().leads && !p.raft().is_only_voter())
-                .collect();
-            futures_util::stream::iter(led)
-                .for_each_concurrent(CONCURRENT_TRANSFERS_MAX, |partition| {
-                    let leadership = &leadership;
-                    async move {
-                        // There may be no broker that can take over; the next round tries again.
-                        drop(
-                            leadership
-                                .transfer_partition(&partition, TransferReason::Degraded, |_| true)
-                                .await,
-                        );
-                    }
-                })
-                .await;
         }
     }
 }

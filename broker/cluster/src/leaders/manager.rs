@@ -37,6 +37,8 @@ pub struct LeadershipManager {
     /// Wakes the scan for leaderless partitions.
     pub(crate) leaderless_reported: Notify,
     pub(crate) first_elections: Mutex<FirstElectionDeadlines>,
+    /// Whether this broker's disk is slow or full, so that it gives its leaderships away.
+    pub(crate) disk_is_degraded: watch::Sender<bool>,
 }
 
 impl LeadershipManager {

@@ -10,7 +10,7 @@
 //!
 //! A live leader gives way on request or by plan ([`requested`], [`preferred`], [`shutdown`]), or when its disk is slow or
 //! hangs ([`disk_monitor`]). All of them use [`transfer`]. A leader that commits nothing resigns ([`stalled_writes`]).
-//! Those tasks observe and act; their decisions are in [`policy`].
+//! The decisions are in [`policy`], and `replica_controller` schedules the transfers that nobody waits for.
 
 pub(super) mod claims;
 pub(super) mod commit_index;

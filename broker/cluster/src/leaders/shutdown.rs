@@ -2,7 +2,7 @@
 
 use super::manager::LeadershipManager;
 use super::policy::transfer::{ShutdownStep, StoppingReplica, TransferReason, shutdown_step};
-use super::transfer::{CONCURRENT_TRANSFERS_MAX, TransferError};
+use super::transfer::TransferError;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
@@ -18,6 +18,9 @@ use tracing::{debug, info, warn};
 /// How long a stopping broker keeps responding after its transfers. A response names the new leader, whereas a closed connection
 /// makes a client back off. A transfer to this broker that was decided just before its shutdown also arrives in this time.
 const REDIRECT_TIME: Duration = Duration::from_millis(250);
+
+/// Few enough that each transfer is quick, and enough that they share flushes.
+const CONCURRENT_TRANSFERS_MAX: usize = 64;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 

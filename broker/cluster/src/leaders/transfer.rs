@@ -20,9 +20,6 @@ use logd_replication::raft::{DiskId, Members, ProposeError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Few enough that each transfer is quick, and enough that they share flushes.
-pub(super) const CONCURRENT_TRANSFERS_MAX: usize = 64;
-
 /// How long a ready follower waits for a better one. Without that, the quickest broker would get all partitions.
 const GRACE: Duration = Duration::from_millis(100);
 

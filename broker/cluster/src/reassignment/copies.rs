@@ -4,6 +4,8 @@
 
 use logd_base::metrics;
 use logd_proto::rpc::admin::CopyProgress;
+use logd_replication::partition::Partition;
+use logd_replication::raft::{DiskId, Members};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,7 +17,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum CopyBlocker {
+pub(crate) enum CopyBlocker {
     NoProgress,
     DiskSpace,
     Unreachable,
@@ -33,10 +35,31 @@ impl CopyBlocker {
 
 /// The sums for one receiving broker.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct CopyTotals {
+pub(crate) struct CopyTotals {
     pub partitions: u32,
     pub remaining_bytes: u64,
     pub blocker: Option<CopyBlocker>,
+}
+
+/// Adds what a partition's `assigned` brokers and their disks still lack.
+pub(crate) fn count_copies<'a>(
+    totals: &mut BTreeMap<i32, CopyTotals>,
+    partition: &Partition,
+    members: &Members,
+    assigned: impl Iterator<Item = (&'a i32, &'a DiskId)>,
+    is_alive: impl Fn(DiskId) -> bool,
+) {
+    let progress = &partition.raft().progress;
+    for (&node, &disk) in assigned.filter(|(_, disk)| !members.is_in_sync(**disk)) {
+        let blocker = match is_alive(disk) {
+            true => progress.lacks_space(disk).then_some(CopyBlocker::DiskSpace),
+            false => Some(CopyBlocker::Unreachable),
+        };
+        let total = totals.entry(node).or_default();
+        total.partitions += 1;
+        total.remaining_bytes += progress.remaining_bytes(members, disk);
+        total.blocker = total.blocker.max(blocker);
+    }
 }
 
 /// The recent samples of each receiving broker, oldest first.
@@ -44,7 +67,7 @@ pub(super) struct CopyTotals {
 pub struct CopyMonitor(Mutex<BTreeMap<i32, VecDeque<(Instant, CopyTotals)>>>);
 
 impl CopyMonitor {
-    pub(super) fn is_due(&self, now: Instant) -> bool {
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
         let histories = self.0.lock();
         histories
             .values()
@@ -52,7 +75,7 @@ impl CopyMonitor {
             .all(|(at, _)| now - *at >= SAMPLE_INTERVAL)
     }
 
-    pub(super) fn record(&self, totals: BTreeMap<i32, CopyTotals>, now: Instant) {
+    pub(crate) fn record(&self, totals: BTreeMap<i32, CopyTotals>, now: Instant) {
         metrics::set_copy_remaining_bytes(totals.values().map(|total| total.remaining_bytes).sum());
         let mut histories = self.0.lock();
         histories.retain(|node, _| totals.contains_key(node));

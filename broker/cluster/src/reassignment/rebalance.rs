@@ -5,7 +5,7 @@
 //! a plan is carried out, the next one is empty, unless disk space held it back.
 //! A plan adds replicas where a topic has too few, moves those apart that share a rack needlessly,
 //! and spreads replicas, leaders and successors evenly (`placement`).
-//! Not here: carrying it out (`moves`), one after the other.
+//! Not here: carrying it out (`replica_controller`), one after the other.
 
 use super::plan::{PlanInput, ReassignmentPlan};
 use crate::metadata::command::{Command, Move};

@@ -8,13 +8,13 @@ pub const MOVING_AT_ONCE: usize = 16;
 
 /// Ordered by urgency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum CopyKind {
+pub(crate) enum CopyKind {
     /// The partition lacks a voter.
     Repair,
     Move,
 }
 
-pub(super) struct CopySlots<T> {
+pub(crate) struct CopySlots<T> {
     repairs: usize,
     moves: usize,
     waiting: BTreeMap<(CopyKind, (Uuid, i32)), T>,
