@@ -23,6 +23,10 @@ const BYTES_PER_SECOND_MIN: f64 = 8e6;
 /// A replica resigns at most once in this time. If all replicas are equally slow, one therefore stays the leader.
 const RESIGN_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The partitions that a broker gives up at first. If its peers are as starved as it is, more elections only add load. The
+/// number doubles with each `STALL_TIMEOUT` for which the stall lasts.
+const FIRST_RESIGNATIONS_MAX: usize = 64;
+
 /// How long a slow commit extends the timeout of this broker's partitions.
 const SLOW_COMMIT_REMEMBERED: Duration = Duration::from_secs(30);
 
@@ -50,6 +54,8 @@ pub struct StallDecision {
 pub struct WriteStallDetector {
     waits: BTreeMap<Key, WriteWait>,
     resigned_at: BTreeMap<Key, Instant>,
+    /// The entries of `resigned_at` that are older than `STALL_TIMEOUT`.
+    earlier_resignations: usize,
     slowest_commit: Option<(Duration, Instant)>,
 }
 
@@ -107,8 +113,11 @@ impl WriteStallDetector {
         self.waits.remove(&key);
     }
 
+    /// Called at the start of each check.
     pub fn expire_resignations(&mut self, now: Instant) {
         self.resigned_at.retain(|_, at| now - *at < RESIGN_INTERVAL);
+        let times = self.resigned_at.values();
+        self.earlier_resignations = times.filter(|at| now - **at >= STALL_TIMEOUT).count();
     }
 
     fn note_commit(&mut self, took: Duration, now: Instant) {
@@ -132,7 +141,9 @@ impl WriteStallDetector {
 
     fn may_resign(&mut self, key: Key, now: Instant) -> bool {
         let last = self.resigned_at.get(&key);
-        let may = last.is_none_or(|at| now - *at >= RESIGN_INTERVAL);
+        let recent = self.resigned_at.len() - self.earlier_resignations;
+        let may = last.is_none_or(|at| now - *at >= RESIGN_INTERVAL)
+            && recent < FIRST_RESIGNATIONS_MAX + self.earlier_resignations;
         if may {
             self.resigned_at.insert(key, now);
         }
@@ -230,6 +241,35 @@ mod tests {
         assert_eq!(detector.until_resigned(STUCK, 9_000), Some(3_750));
         let reelected = WriteProgress { term: 5, ..STUCK };
         assert_eq!(detector.until_resigned(reelected, 99_000), Some(59_750));
+    }
+
+    #[test]
+    fn a_broker_whose_partitions_all_stall_gives_them_up_in_doubling_batches() {
+        let (mut detector, mut now) = (WriteStallDetector::default(), Instant::now());
+        let (mut led, mut batches) = (Vec::from_iter(0..2_000), Vec::new());
+        for elapsed_ms in (0..30_000).step_by(250) {
+            let before = led.len();
+            detector.expire_resignations(now);
+            led.retain(|index| {
+                let decision = detector.observe((Uuid::ZERO, *index), &STUCK, || true, now);
+                !decision.resign
+            });
+            if led.len() < before {
+                batches.push((elapsed_ms / 1_000, before - led.len()));
+            }
+            now += STALL_CHECK_INTERVAL;
+        }
+        assert_eq!(
+            batches,
+            [
+                (4, 64),
+                (8, 128),
+                (12, 256),
+                (16, 512),
+                (20, 1_024),
+                (24, 16)
+            ]
+        );
     }
 
     #[tokio::test]
