@@ -6,6 +6,7 @@
 
 mod access_keys;
 mod acl;
+mod acl_table;
 mod certificate_rules;
 mod java_regex;
 mod kerberos_rules;

@@ -1,10 +1,13 @@
 //! All ACLs of a cluster, and the decision.
 //!
-//! A question looks at the ACLs of its resource's name, of `*`, and of the name's prefixes, however many others there are.
+//! A decision reads only the ACLs of its resource's name, of `*`, and of the name's prefixes. Among those, it reads only
+//! the ones of its principal and of `User:*`.
 
 use super::acl::{Acl, AclFilter, CLUSTER, Host, Kind, Operation, Pattern, Permission};
+use super::acl_table::AclTable;
 use super::principal::{EVERYBODY, Principal};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use imbl::{HashMap, OrdMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -117,11 +120,12 @@ pub enum Why {
 /// The ACLs of one kind of resource, by what they stand for.
 #[derive(Debug, Clone, Default)]
 struct Named {
-    literal: HashMap<String, Vec<Rule>>,
-    prefixed: HashMap<String, Vec<Rule>>,
-    /// How long the prefixes are, and how many names have each length.
-    lengths: BTreeMap<usize, usize>,
+    literal: HashMap<Arc<str>, ByPrincipal>,
+    prefixed: HashMap<Arc<str>, ByPrincipal>,
 }
+
+/// The ACLs of one name and pattern. Neither the map nor any of its lists is empty.
+type ByPrincipal = OrdMap<Arc<str>, Arc<Vec<Rule>>>;
 
 /// An ACL, ready to be compared.
 #[derive(Debug, Clone)]
@@ -155,16 +159,17 @@ impl Rule {
     }
 }
 
-/// The ACLs of a cluster. Equal if the ACLs are.
+/// The ACLs of a cluster. Equal if the ACLs are. A clone shares its tables with the original.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
-    all: BTreeSet<Arc<Acl>>,
+    table: AclTable,
+    /// The index for decisions. It omits the ACLs whose hosts are invalid.
     kinds: BTreeMap<Kind, Named>,
 }
 
 impl PartialEq for Rules {
     fn eq(&self, other: &Self) -> bool {
-        self.all == other.all
+        self.table.all() == other.table.all()
     }
 }
 
@@ -180,93 +185,81 @@ impl FromIterator<Acl> for Rules {
 
 impl Rules {
     pub fn len(&self) -> usize {
-        self.all.len()
+        self.table.all().len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.table.all().is_empty()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
-        self.all.iter().map(|acl| &**acl)
+        self.table.all().iter().map(|acl| &**acl)
     }
 
     pub fn contains(&self, acl: &Acl) -> bool {
-        self.all.contains(acl)
+        self.table.all().contains(acl)
     }
 
     /// The ACLs that a filter finds, in order.
     pub fn find<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = &'a Acl> {
-        self.iter().filter(|acl| filter.finds(acl))
+        self.candidates(filter).filter(|acl| filter.finds(acl))
+    }
+
+    /// The ACLs that [`Rules::find`] compares with the filter. Only a filter without a name, a principal and a host other
+    /// than `*` needs a scan.
+    pub fn candidates<'a>(&'a self, filter: &AclFilter) -> impl Iterator<Item = &'a Acl> + use<'a> {
+        self.table.candidates(filter).map(|acl| &**acl)
     }
 
     /// False if it was there. What never passed [`Acl::check`] is kept, and applies to nobody.
     pub fn insert(&mut self, acl: Acl) -> bool {
-        let acl = Arc::new(acl);
-        if !self.all.insert(acl.clone()) {
+        let Some(acl) = self.table.insert(acl) else {
             return false;
-        }
-        let Some(rule) = Rule::of(&acl) else {
-            return true;
         };
-        let named = self.kinds.entry(acl.kind).or_default();
-        match acl.pattern {
-            Pattern::Literal => named
-                .literal
-                .entry(acl.name.clone())
-                .or_default()
-                .push(rule),
-            Pattern::Prefixed => {
-                let rules = named.prefixed.entry(acl.name.clone()).or_default();
-                if rules.is_empty() {
-                    *named.lengths.entry(acl.name.len()).or_default() += 1;
-                }
-                rules.push(rule);
-            }
+        if let Some(rule) = Rule::of(&acl) {
+            self.change_rules(&acl, |rules| rules.push(rule));
         }
         true
     }
 
     /// False if it was not there.
     pub fn remove(&mut self, acl: &Acl) -> bool {
-        if !self.all.remove(acl) {
+        let Some(acl) = self.table.remove(acl) else {
             return false;
-        }
-        let Some(named) = self.kinds.get_mut(&acl.kind) else {
-            return true;
         };
-        let of_pattern = match acl.pattern {
-            Pattern::Literal => &mut named.literal,
-            Pattern::Prefixed => &mut named.prefixed,
-        };
-        let Some(rules) = of_pattern.get_mut(&acl.name) else {
-            return true;
-        };
-        rules.retain(|rule| *rule.acl != *acl);
-        if rules.is_empty() {
-            of_pattern.remove(&acl.name);
-            if acl.pattern == Pattern::Prefixed
-                && let Some(names) = named.lengths.get_mut(&acl.name.len())
-            {
-                *names -= 1;
-                if *names == 0 {
-                    named.lengths.remove(&acl.name.len());
-                }
-            }
-        }
+        self.change_rules(&acl, |rules| {
+            rules.retain(|rule| !Arc::ptr_eq(&rule.acl, &acl));
+        });
         true
     }
 
+    /// Changes the list for the resource and principal of `acl`.
+    fn change_rules(&mut self, acl: &Acl, change: impl FnOnce(&mut Vec<Rule>)) {
+        let (name, principal) = (acl.name.as_str(), acl.principal.as_str());
+        let named = self.kinds.entry(acl.kind).or_default();
+        let by_name = match acl.pattern {
+            Pattern::Literal => &mut named.literal,
+            Pattern::Prefixed => &mut named.prefixed,
+        };
+        let by_principal = by_name.entry(Arc::from(name)).or_default();
+        let rules = Arc::make_mut(by_principal.entry(Arc::from(principal)).or_default());
+        change(rules);
+        if rules.is_empty() {
+            by_principal.remove(principal);
+        }
+        if by_principal.is_empty() {
+            by_name.remove(name);
+        }
+    }
+
     /// What counts for a name: the ACLs of it, of `*`, and of each of its prefixes.
-    fn about<'a>(&'a self, kind: Kind, name: &'a str) -> impl Iterator<Item = &'a Rule> {
+    fn about<'a>(&'a self, kind: Kind, name: &'a str) -> impl Iterator<Item = &'a ByPrincipal> {
         let named = self.kinds.get(&kind).into_iter();
         named.flat_map(move |named| {
             let every = (name != "*").then(|| named.literal.get("*")).flatten();
             let literal = named.literal.get(name).into_iter().chain(every);
-            let lengths = named.lengths.range(..=name.len());
-            let prefixes =
-                lengths.filter_map(|(length, _)| named.prefixed.get(name.get(..*length)?));
-            literal.chain(prefixes).flatten()
+            let prefixes = self.table.prefixes(kind, name);
+            literal.chain(prefixes.filter_map(move |prefix| named.prefixed.get(prefix)))
         })
     }
 
@@ -314,19 +307,8 @@ impl Rules {
             return decision.allowed;
         }
         let below = namespace.resource_name(path.trim_end_matches('/')) + "/";
-        // The first ACL with this name in the order of `Acl`: no principal is empty.
-        let first = Acl {
-            kind: Kind::Topic,
-            name: below,
-            pattern: Pattern::Literal,
-            principal: String::new(),
-            host: String::new(),
-            operation: Operation::All,
-            permission: Permission::Deny,
-        };
-        self.all
-            .range::<Acl, _>(&first..)
-            .take_while(|acl| acl.kind == first.kind && acl.name.starts_with(&first.name))
+        self.table
+            .with_name_prefix(Kind::Topic, &below)
             .filter(|acl| acl.permission == Permission::Allow)
             .filter_map(Rule::of)
             .any(|rule| rule.is_about(asker))
@@ -347,22 +329,27 @@ impl Rules {
             };
         }
         let (mut any, mut allowing) = (false, None);
-        for rule in self.about(resource.kind, resource.name) {
+        let host = asker.host.to_canonical();
+        for by_principal in self.about(resource.kind, resource.name) {
             any = true;
-            if !rule.is_about(asker) {
-                continue;
-            }
-            if rule.denies(operation) {
-                let why = Why::Acl(rule.acl.clone());
-                return Decision {
-                    allowed: false,
-                    why,
+            for principal in [asker.principal.as_str(), EVERYBODY] {
+                let Some(rules) = by_principal.get(principal) else {
+                    continue;
                 };
-            }
-            let counts =
-                namespace.is_none_or(|Namespace(prefix)| rule.acl.name.starts_with(prefix));
-            if allowing.is_none() && counts && rule.allows(operation) {
-                allowing = Some(rule);
+                for rule in rules.iter().filter(|rule| rule.host.holds(host)) {
+                    if rule.denies(operation) {
+                        let why = Why::Acl(rule.acl.clone());
+                        return Decision {
+                            allowed: false,
+                            why,
+                        };
+                    }
+                    let counts =
+                        namespace.is_none_or(|Namespace(prefix)| rule.acl.name.starts_with(prefix));
+                    if allowing.is_none() && counts && rule.allows(operation) {
+                        allowing = Some(rule);
+                    }
+                }
             }
         }
         match (allowing, any) {
@@ -398,16 +385,14 @@ impl Rules {
         if may("\u{10FFFF}") {
             return true;
         }
-        let Some(named) = self.kinds.get(&kind) else {
-            return false;
-        };
-        let allows = |rules: &[Rule]| {
-            let mut rules = rules.iter();
-            rules.any(|rule| rule.is_about(asker) && rule.allows(operation))
-        };
-        let mut literal = named.literal.iter();
-        let mut prefixed = named.prefixed.iter();
-        literal.any(|(name, rules)| allows(rules) && may(name))
-            || prefixed.any(|(prefix, rules)| allows(rules) && may(&format!("{prefix}\u{10FFFF}")))
+        let own = self.table.of_principal(asker.principal.as_str());
+        own.chain(self.table.of_principal(EVERYBODY))
+            .filter(|acl| acl.kind == kind)
+            .filter_map(Rule::of)
+            .filter(|rule| rule.is_about(asker) && rule.allows(operation))
+            .any(|rule| match rule.acl.pattern {
+                Pattern::Literal => may(&rule.acl.name),
+                Pattern::Prefixed => may(&format!("{}\u{10FFFF}", rule.acl.name)),
+            })
     }
 }

@@ -205,6 +205,36 @@ fn a_filter_finds_by_name_or_by_what_a_name_is_affected_by() {
     assert_eq!(found(NameFilter::AnyName(None)), 3);
 }
 
+#[test]
+fn a_filter_with_a_name_a_principal_or_a_host_reads_only_its_own_acls() {
+    let numbered = |n: u8| {
+        let (user, topic) = (format!("u{n}"), format!("t{n:03}"));
+        let from_host = Acl {
+            host: format!("10.0.0.{n}"),
+            ..allow(&user, Read, Topic, &topic)
+        };
+        [from_host, allow(&user, Read, Topic, "shared")]
+    };
+    let rules = Rules::from_iter((0..200).flat_map(numbered));
+    let read = |name: NameFilter, principal: Option<&str>, host: Option<&str>| {
+        let filter = AclFilter {
+            kind: None,
+            name,
+            principal: principal.map(String::from),
+            host: host.map(String::from),
+            operation: None,
+            permission: None,
+        };
+        rules.candidates(&filter).count()
+    };
+    let exactly = |name: &str| NameFilter::Exactly(None, name.into());
+    assert_eq!(read(exactly("t007"), None, None), 1);
+    assert_eq!(read(exactly("shared"), Some("User:u7"), None), 1);
+    assert_eq!(read(NameFilter::Affecting("t007".into()), None, None), 1);
+    assert_eq!(read(NameFilter::AnyName(None), Some("User:u7"), None), 2);
+    assert_eq!(read(NameFilter::AnyName(None), None, Some("10.0.0.7")), 1);
+}
+
 /// The decision as the documentation has it, without any index.
 fn naive(acls: &[Acl], policy: &Policy, asker: Asker<'_>, op: Operation, r: Resource<'_>) -> bool {
     if policy.super_users.contains(asker.principal.as_str()) {
@@ -255,8 +285,48 @@ prop_compose! {
     }
 }
 
+/// Two spellings of an address, a range, and a host that is invalid.
+const FILTERED_HOSTS: [&str; 5] = ["*", "::1", "0:0:0:0:0:0:0:1", "10.0.0.0/8", "invalid"];
+
+prop_compose! {
+    fn some_filter()(
+        (name, pattern, form) in (any_of(&NAMES), proptest::option::of(any_of(Pattern::ALL)), 0..3_u8),
+        kind in proptest::option::of(any_of(&[Topic, Group])), user in proptest::option::of(any_of(&USERS)),
+        host in proptest::option::of(any_of(&FILTERED_HOSTS)),
+    ) -> AclFilter {
+        let name = match form {
+            0 => NameFilter::Exactly(pattern, name.to_owned()),
+            1 => NameFilter::Affecting(name.to_owned()),
+            _ => NameFilter::AnyName(pattern),
+        };
+        let (principal, host) = (user.map(|user| format!("User:{user}")), host.map(String::from));
+        AclFilter { kind, name, principal, host, operation: None, permission: None }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
+
+    #[test]
+    fn the_indexes_find_what_a_scan_finds_and_a_clone_keeps_its_acls(
+        acls in proptest::collection::vec((some_acl(), any_of(&FILTERED_HOSTS)), 0..80),
+        filters in proptest::collection::vec(some_filter(), 20),
+    ) {
+        let acls: Vec<Acl> = acls.into_iter().map(|(acl, host)| Acl { host: host.to_owned(), ..acl }).collect();
+        let before = Rules::from_iter(acls.iter().cloned());
+        let mut after = before.clone();
+        for acl in acls.iter().step_by(3) {
+            after.remove(acl);
+        }
+        prop_assert!(acls.iter().all(|acl| before.contains(acl)));
+        for filter in &filters {
+            for rules in [&before, &after] {
+                let found: Vec<&Acl> = rules.find(filter).collect();
+                let scanned: Vec<&Acl> = rules.iter().filter(|acl| filter.finds(acl)).collect();
+                prop_assert_eq!(found, scanned, "{:?}", filter);
+            }
+        }
+    }
 
     /// Two thousand clusters, and each question of a few hundred to each.
     #[test]
