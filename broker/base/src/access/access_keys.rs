@@ -5,9 +5,9 @@
 //!
 //! Invariant: [`AccessKeys`], [`AccessKeyChange`] and the derivation are stored formats.
 
+use imbl::{OrdMap, OrdSet};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
@@ -49,12 +49,37 @@ pub enum AccessKeyError {
     OtherMasterSecret,
 }
 
-/// All access keys of a cluster.
+/// All access keys of a cluster. A clone shares its tables with the original.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredAccessKeys")]
 pub struct AccessKeys {
-    keys: BTreeMap<String, AccessKey>,
+    keys: OrdMap<String, AccessKey>,
     /// Of the master secret of all keys. Meaningless while there are none.
     fingerprint: String,
+    /// The user and the id of each key.
+    #[serde(skip)]
+    by_user: OrdSet<(String, String)>,
+}
+
+/// The fields of [`AccessKeys`] that a snapshot has.
+#[derive(Deserialize)]
+struct StoredAccessKeys {
+    keys: OrdMap<String, AccessKey>,
+    fingerprint: String,
+}
+
+impl From<StoredAccessKeys> for AccessKeys {
+    fn from(StoredAccessKeys { keys, fingerprint }: StoredAccessKeys) -> Self {
+        let mut by_user = OrdSet::new();
+        for (id, key) in &keys {
+            by_user.insert((key.user.clone(), id.clone()));
+        }
+        Self {
+            keys,
+            fingerprint,
+            by_user,
+        }
+    }
 }
 
 impl AccessKeys {
@@ -96,15 +121,30 @@ impl AccessKeys {
                     return Err(AccessKeyError::TooMany);
                 }
                 self.fingerprint = fingerprint;
-                self.keys.entry(id).or_insert(key);
+                if !self.keys.contains_key(&id) {
+                    self.by_user.insert((key.user.clone(), id.clone()));
+                    self.keys.insert(id, key);
+                }
             }
-            AccessKeyChange::Delete { id } => drop(self.keys.remove(&id)),
+            AccessKeyChange::Delete { id } => self.delete(id),
         }
         Ok(())
     }
 
     pub fn delete_keys_of(&mut self, user: &str) {
-        self.keys.retain(|_, key| key.user != user);
+        let first = (user.to_owned(), String::new());
+        let entries = self.by_user.range::<_, (String, String)>(first..);
+        let own = entries.take_while(|entry| entry.0 == user);
+        let ids: Vec<String> = own.map(|entry| entry.1.clone()).collect();
+        for id in ids {
+            self.delete(id);
+        }
+    }
+
+    fn delete(&mut self, id: String) {
+        if let Some(key) = self.keys.remove(&id) {
+            self.by_user.remove(&(key.user, id));
+        }
     }
 }
 
@@ -180,6 +220,22 @@ mod tests {
         keys.delete_keys_of("ann");
         assert_eq!(keys.apply(create("B", "bob", "new")), Ok(()));
         assert!(keys.check_fingerprint("old").is_err());
+    }
+
+    #[test]
+    fn a_users_keys_are_deleted_after_a_snapshot_too() {
+        let mut keys = AccessKeys::default();
+        for (id, user) in [("A", "ann"), ("B", "anna"), ("C", "ann"), ("B", "ann")] {
+            assert_eq!(keys.apply(create(id, user, "f")), Ok(()));
+        }
+        let text = serde_json::to_string(&keys).unwrap();
+        let mut restored: AccessKeys = serde_json::from_str(&text).unwrap();
+        assert_eq!(restored, keys);
+        restored.delete_keys_of("ann");
+        assert_eq!(
+            serde_json::to_string(&restored).unwrap(),
+            r#"{"keys":{"B":{"user":"anna","created_ms":7}},"fingerprint":"f"}"#
+        );
     }
 
     #[test]

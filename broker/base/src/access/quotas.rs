@@ -4,10 +4,12 @@
 //! Invariant: [`Quotas`] is a format, as [`super::Acl`] is one.
 
 use super::principal::Principal;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::num::ParseFloatError;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A quota's key, as Kafka calls it.
@@ -115,11 +117,13 @@ pub struct Sharers {
     ip: Option<IpAddr>,
 }
 
-/// All quotas.
+/// All quotas. A clone shares its tables with the original.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Vec<QuotaChange>", into = "Vec<QuotaChange>")]
 pub struct Quotas {
-    limits: BTreeMap<Entity, BTreeMap<String, f64>>,
+    limits: OrdMap<Arc<Entity>, Arc<BTreeMap<String, f64>>>,
+    /// The entities that have a client id, which `limits` sorts by their users first.
+    by_client: OrdSet<(Who, Arc<Entity>)>,
     /// How many entities have each key, so that a kind of quota that nobody has needs no search.
     in_use: BTreeMap<String, usize>,
 }
@@ -139,11 +143,11 @@ impl From<Vec<QuotaChange>> for Quotas {
 
 impl From<Quotas> for Vec<QuotaChange> {
     fn from(quotas: Quotas) -> Self {
-        let each = quotas.limits.into_iter().flat_map(|(entity, values)| {
-            values.into_iter().map(move |(key, value)| QuotaChange {
+        let each = quotas.iter().flat_map(|(entity, values)| {
+            values.iter().map(move |(key, value)| QuotaChange {
                 entity: entity.clone(),
-                key,
-                limit: Some(value),
+                key: key.clone(),
+                limit: Some(*value),
             })
         });
         each.collect()
@@ -164,17 +168,50 @@ impl Quotas {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&Entity, &BTreeMap<String, f64>)> {
-        self.limits.iter()
+        let limits = self.limits.iter();
+        limits.map(|(entity, values)| (&**entity, &**values))
+    }
+
+    /// The entities that have all the parts that `parts` has, in order. It reads no others.
+    pub fn with_parts(&self, parts: &Entity) -> Vec<(&Entity, &BTreeMap<String, f64>)> {
+        if let (None, Some(client)) = (&parts.user, &parts.client) {
+            let first = (client.clone(), Arc::new(Entity::default()));
+            let entries = self.by_client.range::<_, (Who, Arc<Entity>)>(first..);
+            return entries
+                .take_while(|entry| entry.0 == *client)
+                .filter_map(|(_, entity)| Some((&**entity, &**self.limits.get(entity)?)))
+                .collect();
+        }
+        let fits = |part: &Option<Who>, own: &Option<Who>| part.is_none() || part == own;
+        let entries = self.limits.range::<_, Entity>(parts..);
+        entries
+            .map(|(entity, values)| (&**entity, &**values))
+            .take_while(|(entity, _)| {
+                fits(&parts.user, &entity.user)
+                    && fits(&parts.client, &entity.client)
+                    && fits(&parts.ip, &entity.ip)
+            })
+            .collect()
     }
 
     pub fn change(&mut self, QuotaChange { entity, key, limit }: QuotaChange) {
-        let values = self.limits.entry(entity.clone()).or_default();
+        let entity = Arc::new(entity);
+        let values = Arc::make_mut(self.limits.entry(entity.clone()).or_default());
         let old = match limit {
             Some(limit) => values.insert(key.clone(), limit),
             None => values.remove(&key),
         };
-        if values.is_empty() {
+        let is_unused = values.is_empty();
+        if is_unused {
             self.limits.remove(&entity);
+        }
+        if let Some(client) = entity.client.clone() {
+            let entry = (client, entity);
+            if is_unused {
+                self.by_client.remove(&entry);
+            } else {
+                self.by_client.insert(entry);
+            }
         }
         let others = self.in_use.remove(&key).unwrap_or(0) - usize::from(old.is_some());
         let count = others + usize::from(limit.is_some());
@@ -386,6 +423,35 @@ mod tests {
         );
         let text = serde_json::to_string(&quotas).unwrap();
         assert_eq!(serde_json::from_str::<Quotas>(&text).unwrap(), quotas);
+    }
+
+    #[test]
+    fn a_lookup_by_parts_finds_what_a_scan_finds() {
+        let names = [None, Some("*"), Some("a"), Some("ab"), Some("b")];
+        let mut all = Vec::new();
+        for user in names {
+            all.extend(names.map(|client| quota(user, client, 1)));
+        }
+        for ip in [Who::Any, Who::named("10.0.0.1")] {
+            let mut change = quota(None, None, 1);
+            change.entity.ip = Some(ip);
+            all.push(change);
+        }
+        let mut quotas = Quotas::from(all[1..].to_vec());
+        quotas.change(QuotaChange {
+            limit: None,
+            ..quota(Some("a"), Some("b"), 1)
+        });
+        let fits = |part: &Option<Who>, own: &Option<Who>| part.is_none() || part == own;
+        for parts in all.iter().map(|change| &change.entity) {
+            let scanned = quotas.iter().filter(|(entity, _)| {
+                fits(&parts.user, &entity.user)
+                    && fits(&parts.client, &entity.client)
+                    && fits(&parts.ip, &entity.ip)
+            });
+            let scanned: Vec<_> = scanned.collect();
+            assert_eq!(quotas.with_parts(parts), scanned, "{parts:?}");
+        }
     }
 
     #[test]

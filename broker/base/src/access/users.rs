@@ -4,6 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use imbl::OrdMap;
 use logd_proto::scram::{ITERATIONS, Keys, Mechanism, SaltedPassword};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -62,11 +63,11 @@ pub struct UserChange {
     pub keys: Option<StoredKeys>,
 }
 
-/// All users.
+/// All users. A clone shares its table with the original, and comparing the two skips what they still share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Users {
     /// By name, and by mechanism.
-    users: BTreeMap<String, BTreeMap<String, StoredKeys>>,
+    users: OrdMap<String, BTreeMap<String, StoredKeys>>,
     /// Makes salts for names that nobody has: who does not know it cannot tell them from users.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     secret: String,
@@ -226,6 +227,28 @@ mod tests {
         assert!(users.has("ann") && users.keys("ann", Mechanism::Sha256).is_none());
         users.change(change("ann", Mechanism::Sha512, None), "");
         assert!(users.is_empty());
+    }
+
+    /// Connections are checked again only if the users compare as changed.
+    #[test]
+    fn a_clone_differs_after_a_change_of_any_one_user() {
+        let keys = Keys {
+            salt: vec![1],
+            iterations: 1,
+            stored: vec![2],
+            server: vec![3],
+        };
+        let (mut users, names) = (Users::default(), (0..400).map(|n| format!("user-{n}")));
+        for name in names.clone() {
+            users.change(change(&name, Mechanism::Sha256, Some(&keys)), "secret");
+        }
+        for name in names {
+            let mut changed = users.clone();
+            changed.change(change(&name, Mechanism::Sha512, Some(&keys)), "");
+            assert!(changed != users, "{name}");
+            changed.change(change(&name, Mechanism::Sha512, None), "");
+            assert!(changed == users, "{name}");
+        }
     }
 
     #[test]

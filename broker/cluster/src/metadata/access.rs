@@ -92,7 +92,9 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::metadata::command::Command;
-    use logd_base::access::{AccessKey, Kind, Operation, Pattern, Permission};
+    use logd_base::access::{
+        AccessKey, Entity, Kind, Operation, PRODUCED, Pattern, Permission, Who,
+    };
 
     fn acl(name: &str) -> Acl {
         Acl {
@@ -190,6 +192,80 @@ mod tests {
         let mut s = ClusterState::decode(&s.encode().unwrap()).unwrap();
         assert!(matches!(s.apply(first("ann")), Answer::Refused(_)));
         assert!(s.users.is_empty());
+    }
+
+    /// Commands that add entry `n` to each table, or remove it.
+    fn commands_for(n: usize, is_added: bool) -> Vec<Command> {
+        let name = format!("service-{n}");
+        let on_shared_topic = Acl {
+            principal: format!("User:{name}"),
+            ..acl("shared")
+        };
+        let acls = vec![acl(&name), on_shared_topic];
+        let (add, remove) = match is_added {
+            true => (acls, Vec::new()),
+            false => (Vec::new(), acls),
+        };
+        let keys = r#"{"salt":"","iterations":1,"stored":"","server":""}"#;
+        let user = UserChange {
+            user: name.clone(),
+            mechanism: "SCRAM-SHA-256".into(),
+            keys: is_added.then(|| serde_json::from_str(keys).unwrap()),
+        };
+        let quota = QuotaChange {
+            entity: Entity {
+                client: Some(Who::Named(name.clone())),
+                ..Entity::default()
+            },
+            key: PRODUCED.into(),
+            limit: is_added.then_some(1.0),
+        };
+        let mut commands = vec![
+            Command::AlterAcls { add, remove },
+            Command::AlterUsers {
+                changes: vec![user],
+                secret: "s".into(),
+            },
+            Command::AlterQuotas {
+                changes: vec![quota],
+            },
+        ];
+        // The key is deleted with its user.
+        if is_added {
+            commands.push(Command::AlterAccessKeys(AccessKeyChange::Create {
+                id: name.to_uppercase(),
+                key: AccessKey {
+                    user: name,
+                    created_ms: 1,
+                },
+                fingerprint: "f".into(),
+            }));
+        }
+        commands
+    }
+
+    #[test]
+    fn a_change_does_not_copy_the_tables_of_the_published_state() {
+        let allocated_beside = |size: usize| {
+            let mut s = ClusterState::default();
+            for command in (0..size).flat_map(|n| commands_for(n, true)) {
+                s.apply(command);
+            }
+            let added = (size..size + 20).flat_map(|n| commands_for(n, true));
+            let removed = (0..20).flat_map(|n| commands_for(n, false));
+            let commands: Vec<Command> = added.chain(removed).collect();
+            let allocations = allocation_counter::measure(|| {
+                for command in commands {
+                    let published = s.clone();
+                    assert_eq!(s.apply(command), Answer::Done);
+                    drop(published);
+                }
+            });
+            assert_eq!(s.access_keys.iter().count(), size);
+            allocations.bytes_total
+        };
+        let (small, large) = (allocated_beside(1_000), allocated_beside(10_000));
+        assert!(large < 3 * small, "{small} bytes, and then {large}");
     }
 
     #[test]

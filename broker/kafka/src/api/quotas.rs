@@ -15,6 +15,7 @@ use logd_proto::messages::{
     describe_client_quotas_request as requested, describe_client_quotas_response as described,
 };
 use logd_proto::{ErrorCode, StrBytes, message};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const USER: &str = "user";
@@ -52,9 +53,11 @@ pub fn describe(
         }
     };
     let quotas = &services.cluster.view().quotas;
-    let found = quotas.iter().filter(|(entity, _)| {
+    let candidates = quotas.with_parts(&exact_parts(&filters));
+    let found = candidates.into_iter().filter(|(entity, _)| {
         let named = parts(entity).count();
-        filters.iter().all(|f| f.matches(entity)) && (!request.strict || named == filters.len())
+        filters.iter().all(|f| f.matches(entity))
+            && (!request.strict || named == request.components.len())
     });
     let entries = found.map(|(entity, values)| {
         let values = values.iter().map(|(key, value)| {
@@ -96,7 +99,7 @@ fn parts(entity: &Entity) -> impl Iterator<Item = (StrBytes, Option<StrBytes>)> 
     })
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum EntityType {
     User,
     Client,
@@ -104,6 +107,7 @@ enum EntityType {
 }
 
 /// One component of a DescribeClientQuotas filter.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Filter {
     entity_type: EntityType,
     /// `None` matches every entity of this type.
@@ -124,9 +128,27 @@ impl Filter {
     }
 }
 
-fn filters(components: &[requested::ComponentData]) -> Result<Vec<Filter>, String> {
-    let filters: Vec<Filter> = components.iter().map(filter).collect::<Result<_, _>>()?;
-    if filters.len() > 1 && filters.iter().any(|f| f.entity_type == EntityType::Ip) {
+/// The parts that an entity must have to match the filters.
+fn exact_parts(filters: &BTreeSet<Filter>) -> Entity {
+    let mut entity = Entity::default();
+    for filter in filters.iter().filter(|filter| filter.who.is_some()) {
+        let part = match filter.entity_type {
+            EntityType::User => &mut entity.user,
+            EntityType::Client => &mut entity.client,
+            EntityType::Ip => &mut entity.ip,
+        };
+        part.clone_from(&filter.who);
+    }
+    entity
+}
+
+/// A set, so that repeating a component does not repeat its comparison with each entity.
+fn filters(components: &[requested::ComponentData]) -> Result<BTreeSet<Filter>, String> {
+    let mut filters = BTreeSet::new();
+    for component in components {
+        filters.insert(filter(component)?);
+    }
+    if components.len() > 1 && filters.iter().any(|f| f.entity_type == EntityType::Ip) {
         return Err(format!(
             "an {IP} filter cannot be combined with other filters"
         ));
