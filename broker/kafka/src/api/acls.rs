@@ -6,7 +6,7 @@
 
 use super::{RequestContext, Services, errors};
 use logd_base::access::{
-    Acl, AclFilter, Kind, NameFilter, Operation, Pattern, Permission, Resource,
+    Acl, AclFilter, Kind, NameFilter, Operation, Pattern, Permission, Resource, Rules,
 };
 use logd_proto::messages::create_acls_request::AclCreation;
 use logd_proto::messages::create_acls_response::AclCreationResult;
@@ -25,6 +25,16 @@ const ANY: i8 = 1;
 
 /// The pattern filter that matches every ACL that applies to the name.
 const MATCH: i8 = 2;
+
+/// The matches of all filters of a DeleteAcls request. The response lists an ACL once for each filter that matches it, so
+/// the limit on ACLs does not bound it.
+const MATCHES_MAX: usize = 200_000;
+
+/// A search yields after the filter with which it reaches this many comparisons.
+const COMPARISONS_PER_YIELD: usize = 4_096;
+
+/// Parsing a filter and seeking in an index count as this many comparisons.
+const COMPARISONS_PER_FILTER: usize = 32;
 
 /// An error code with its message.
 type ApiError = (ErrorCode, String);
@@ -150,13 +160,8 @@ pub async fn delete(
 ) -> DeleteAclsResponse {
     let allowed = check_permission(&services, &context, Operation::Alter);
     let state = services.cluster.view();
-    let found = request.filters.iter().map(|requested| {
-        allowed.clone()?;
-        let filter = filter(requested)?;
-        Ok(state.acls.find(&filter).cloned().collect())
-    });
-    let found: Vec<Result<Vec<Acl>, ApiError>> = found.collect();
-    let remove: Vec<Acl> = found.iter().flatten().flatten().cloned().collect();
+    let found = find_each(&state.acls, &request.filters, allowed).await;
+    let remove: Vec<Acl> = distinct(&found);
     let done = alter(&services, Vec::new(), remove.clone()).await;
     if done.is_ok() {
         for acl in &remove {
@@ -168,7 +173,7 @@ pub async fn delete(
         match deleted {
             Ok(deleted) => message!(DeleteAclsFilterResult {
                 error_message: None,
-                matching_acls: deleted.iter().map(deleted_acl).collect(),
+                matching_acls: deleted.into_iter().map(deleted_acl).collect(),
             }),
             Err(refused) => {
                 let (error_code, error_message) = encode_error(refused);
@@ -182,6 +187,60 @@ pub async fn delete(
     message!(DeleteAclsResponse {
         filter_results: results.collect()
     })
+}
+
+/// The ACLs that one filter matches, or why it is refused.
+type Matches<'a> = Result<Vec<&'a Acl>, ApiError>;
+
+/// Yields between filters, because each of them may need a scan. Beyond [`MATCHES_MAX`], it refuses them all.
+async fn find_each<'a>(
+    rules: &'a Rules,
+    filters: &[DeleteAclsFilter],
+    allowed: Result<(), ApiError>,
+) -> Vec<Matches<'a>> {
+    let mut found = Vec::with_capacity(filters.len());
+    let (mut comparisons, mut total) = (0, 0);
+    for requested in filters {
+        let parsed = allowed.clone().and_then(|()| filter(requested));
+        let matches = parsed.map(|parsed| find_counting(rules, &parsed, &mut comparisons));
+        total += matches.as_ref().map_or(0, Vec::len);
+        if total > MATCHES_MAX {
+            let why = format!(
+                "the filters have more than {MATCHES_MAX} matches together; send fewer filters that match the same ACLs"
+            );
+            return vec![Err(invalid(why)); filters.len()];
+        }
+        found.push(matches);
+        comparisons += COMPARISONS_PER_FILTER;
+        if comparisons >= COMPARISONS_PER_YIELD {
+            comparisons = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+    found
+}
+
+fn find_counting<'a>(
+    rules: &'a Rules,
+    filter: &AclFilter,
+    comparisons: &mut usize,
+) -> Vec<&'a Acl> {
+    let mut matches = Vec::new();
+    for acl in rules.candidates(filter) {
+        *comparisons += 1;
+        if filter.finds(acl) {
+            matches.push(acl);
+        }
+    }
+    matches
+}
+
+/// Each matched ACL once, in order.
+fn distinct(found: &[Matches<'_>]) -> Vec<Acl> {
+    let mut acls: Vec<&Acl> = found.iter().flatten().flatten().copied().collect();
+    acls.sort_unstable();
+    acls.dedup();
+    acls.into_iter().cloned().collect()
 }
 
 fn deleted_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
@@ -279,15 +338,66 @@ fn filter(requested: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::task::{Context, Poll, Waker};
 
     fn request_filter(pattern_type_filter: i8, name: Option<&str>) -> DeleteAclsFilter {
         message!(DeleteAclsFilter {
             resource_type_filter: ANY,
             resource_name_filter: name.map(StrBytes::from),
             pattern_type_filter,
+            principal_filter: None,
+            host_filter: None,
             operation: ANY,
             permission_type: ANY,
         })
+    }
+
+    /// As many ACLs as one scan needs to reach a yield. They allow Read.
+    fn many_acls() -> Rules {
+        let numbered = |n: usize| Acl {
+            kind: Kind::Topic,
+            name: n.to_string(),
+            pattern: Pattern::Literal,
+            principal: "User:ann".into(),
+            host: "*".into(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        (0..COMPARISONS_PER_YIELD).map(numbered).collect()
+    }
+
+    /// The result for `count` copies of a filter, and how often the search yielded.
+    fn search(rules: &Rules, filter: DeleteAclsFilter, count: usize) -> (Vec<Matches<'_>>, usize) {
+        let filters = vec![filter; count];
+        let mut future = Box::pin(find_each(rules, &filters, Ok(())));
+        let (mut context, mut yields) = (Context::from_waker(Waker::noop()), 0);
+        loop {
+            match future.as_mut().poll(&mut context) {
+                Poll::Ready(found) => return (found, yields),
+                Poll::Pending => yields += 1,
+            }
+        }
+    }
+
+    #[test]
+    fn a_deletion_yields_after_each_scan_and_needs_none_for_a_name() {
+        let rules = many_acls();
+        let mut writers = request_filter(ANY, None);
+        writers.operation = Operation::Write.code();
+        let (found, yields) = search(&rules, writers, 10);
+        assert_eq!((distinct(&found).len(), yields), (0, 10));
+        let (found, yields) = search(&rules, request_filter(ANY, Some("7")), 10);
+        assert_eq!((found.len(), distinct(&found).len(), yields), (10, 1, 0));
+    }
+
+    #[test]
+    fn a_deletion_with_too_many_matches_deletes_nothing() {
+        let rules = many_acls();
+        let count = MATCHES_MAX / rules.len();
+        let (found, _) = search(&rules, request_filter(ANY, None), count);
+        assert!(found.iter().all(Result::is_ok));
+        let (found, _) = search(&rules, request_filter(ANY, None), count + 1);
+        assert!(found.len() == count + 1 && found.iter().all(Result::is_err));
     }
 
     #[test]
