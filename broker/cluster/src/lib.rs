@@ -87,6 +87,7 @@ pub use membership::seed_monitor::SeedMonitor;
 pub use membership::stale_copy::{StaleCopy, accept_stale_copy};
 pub use membership::start_status::StartStatus;
 pub use metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
+pub use metadata::changes::deleted_topics;
 pub use metadata::command::{
     Addition, Alteration, BrokerAlteration, BrokerInfo, Command, ConfigChange, Duty, Forced,
     GroupAlteration, MirrorCommand, Move, MoveRefusal, PRODUCER_ID_BLOCK, PlacementRepair,

@@ -2,14 +2,13 @@
 
 use super::coordinators::Coordinators;
 use super::member::Member;
-use crate::cluster::{ClaimQueue, Cluster};
+use crate::cluster::{ClaimQueue, Cluster, deleted_topics};
 use crate::consumer_groups::{self, GroupCoordinator, GroupOffset};
 use crate::lag::HighWatermarkCollector;
 use crate::lag::TimestampCollector;
 use crate::tasks::TaskSupervisor;
 use crate::transactions::TransactionCoordinator;
 use logd_share::ShareGroups;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The controller's tasks start on every broker, and wait until it is elected.
@@ -110,11 +109,7 @@ async fn forget_deleted_topics(
     let mut before = view.borrow_and_update().clone();
     while view.changed().await.is_ok() {
         let now = view.borrow_and_update().clone();
-        let known = before.topics.keys();
-        let gone: BTreeSet<_> = known
-            .filter(|id| !now.topics.contains_key(id))
-            .copied()
-            .collect();
+        let gone = deleted_topics(&before, &now);
         if !gone.is_empty() {
             groups
                 .topics_deleted(gone.iter().map(|id| id.to_bytes()).collect())

@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn one_group_too_many_is_refused_and_those_there_are_still_change() {
         let mut s = ClusterState::default();
-        let full = (0..GROUPS_MAX).map(|n| (n.to_string(), BTreeMap::new()));
+        let full = (0..GROUPS_MAX).map(|n| (n.to_string(), BTreeMap::<String, String>::new()));
         s.groups = Arc::new(full.collect());
         let refused = alter(&mut s, "more", &[(SESSION, Some("50000"))]);
         assert_eq!(refused, Answer::Refused(Refusal::TooManyGroups));

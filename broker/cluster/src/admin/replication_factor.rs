@@ -206,7 +206,7 @@ mod tests {
         for (broker, rack) in state.brokers.values_mut().zip(racks) {
             broker.rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
         }
-        for topic in state.topics.values_mut() {
+        for (_, topic) in &mut state.topics {
             Arc::make_mut(topic).partitions = partitions.iter().map(|p| p.to_vec()).collect();
         }
         state

@@ -3,7 +3,9 @@
 //! Of two claims, the later generation wins, and within a generation the higher term. Each peer is sent changes
 //! as they occur, and all claims when it reconnects.
 
+use crate::metadata::diff::differences;
 use crate::metadata::state::ClusterState;
+use crate::metadata::topic::TopicMap;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_base::watch;
@@ -14,7 +16,7 @@ use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::peers::{PeerStates, Peers};
 use logd_replication::raft::DiskId;
 use parking_lot::RwLock;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,9 +101,10 @@ const NO_CHANGE: u64 = 1;
 struct ClaimMap {
     /// By topic and partition.
     claims: HashMap<Uuid, BTreeMap<i32, Arc<Claim>>>,
-    /// The topics of the last metadata, and since when other topics have had claims.
-    topics: HashSet<Uuid>,
-    unknown_since: HashMap<Uuid, Instant>,
+    /// The topics of the last metadata.
+    topics: TopicMap,
+    /// The other topics that have claims, and when a change of the metadata first found them.
+    unknown_since: HashMap<Uuid, Option<Instant>>,
     /// Own claims that have changed, with the number of the change.
     changes: BTreeMap<u64, Key>,
     last_change: u64,
@@ -111,7 +114,7 @@ impl Default for ClaimMap {
     fn default() -> Self {
         Self {
             claims: HashMap::new(),
-            topics: HashSet::new(),
+            topics: TopicMap::new(),
             unknown_since: HashMap::new(),
             changes: BTreeMap::new(),
             last_change: NO_CHANGE,
@@ -125,6 +128,9 @@ impl ClaimMap {
     }
 
     fn insert(&mut self, (topic, index): Key, claim: Claim) {
+        if !self.topics.contains_key(&topic) {
+            self.unknown_since.entry(topic).or_default();
+        }
         self.claims
             .entry(topic)
             .or_default()
@@ -195,7 +201,7 @@ impl LeaderTable {
         let table = self.table.read();
         let current = table
             .iter()
-            .filter(|((topic, _), _)| table.topics.contains(topic));
+            .filter(|((topic, _), _)| table.topics.contains_key(topic));
         let replicas = current.flat_map(|(key, claim)| {
             let members = claim.voters.iter().chain(&claim.learners);
             members
@@ -279,20 +285,22 @@ impl LeaderTable {
     ///
     /// A claim can arrive before the metadata of its topic, and is not sent again. So the claims of
     /// a topic that the metadata has never had are kept for a while.
-    pub fn retain_topics<T>(&self, topics: &BTreeMap<Uuid, T>, now: Instant) {
+    pub fn retain_topics(&self, topics: &TopicMap, now: Instant) {
         let table = &mut *self.table.write();
-        let previous = std::mem::replace(&mut table.topics, topics.keys().copied().collect());
-        let mut unknown_since = HashMap::new();
-        table.claims.retain(|topic, _| {
-            if topics.contains_key(topic) || previous.contains(topic) {
-                return topics.contains_key(topic);
+        let previous = std::mem::replace(&mut table.topics, topics.clone());
+        for (id, _, topic) in differences(&previous, topics) {
+            table.unknown_since.remove(&id);
+            if topic.is_none() {
+                table.claims.remove(&id);
             }
-            let since = table.unknown_since.get(topic).copied().unwrap_or(now);
-            let is_recent = now.duration_since(since) < UNKNOWN_TOPIC_RETENTION;
-            unknown_since.extend(is_recent.then_some((*topic, since)));
+        }
+        table.unknown_since.retain(|id, since| {
+            let is_recent = now.duration_since(*since.get_or_insert(now)) < UNKNOWN_TOPIC_RETENTION;
+            if !is_recent {
+                table.claims.remove(id);
+            }
             is_recent
         });
-        table.unknown_since = unknown_since;
     }
 
     /// Own claims that changed after `since`, and the number to go on from.
@@ -465,6 +473,7 @@ async fn publish_with<F: Future<Output = bool>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::command::{Command, TopicRecord};
     use logd_replication::peers::PeerState;
 
     fn claim(term: u64, node: i32) -> Claim {
@@ -590,7 +599,10 @@ mod tests {
     #[test]
     fn a_claim_waits_for_its_topics_metadata_and_goes_with_the_topic() {
         let (leaders, start) = (LeaderTable::default(), Instant::now());
-        let (without, with) = (BTreeMap::new(), BTreeMap::from([(topic(), ())]));
+        let mut state = ClusterState::default();
+        let record = TopicRecord::new(topic(), "t".into(), vec![vec![1]]);
+        state.apply(Command::CreateTopic(record));
+        let (without, with) = (TopicMap::new(), state.topics);
         let is_kept = |topics, now| {
             leaders.retain_topics(topics, now);
             leaders.get(&topic(), 0).is_some()

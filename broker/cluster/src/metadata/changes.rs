@@ -1,5 +1,6 @@
 //! Which topics' replicas are affected by the difference between two versions of the metadata. Pure.
 
+use super::diff::differences;
 use super::state::{ClusterState, Topic};
 use logd_proto::Uuid;
 use std::collections::BTreeSet;
@@ -58,19 +59,8 @@ impl TopicScope {
         if !is_limited_to_topics {
             return Self::All;
         }
-        // Both maps are in order. A command copies a topic before it changes it, so equal pointers mean equal topics.
-        let (mut changed, mut earlier) = (BTreeSet::new(), before.topics.iter().peekable());
-        for (id, topic) in topics {
-            while let Some((deleted, _)) = earlier.next_if(|(other, _)| *other < id) {
-                changed.insert(*deleted);
-            }
-            let previous = earlier.next_if(|(other, _)| *other == id);
-            if previous.is_none_or(|(_, previous)| !Arc::ptr_eq(previous, topic)) {
-                changed.insert(*id);
-            }
-        }
-        changed.extend(earlier.map(|(deleted, _)| *deleted));
-        Self::Only(changed)
+        let changed = differences(&before.topics, topics);
+        Self::Only(changed.map(|(id, _, _)| id).collect())
     }
 
     pub fn extend(&mut self, more: impl IntoIterator<Item = Uuid>) {
@@ -86,6 +76,13 @@ impl TopicScope {
             Self::Only(ids) => ids.iter().filter_map(|id| state.topics.get(id)).collect(),
         }
     }
+}
+
+/// The topics that exist in `before` and not in `after`.
+pub fn deleted_topics(before: &ClusterState, after: &ClusterState) -> BTreeSet<Uuid> {
+    let changed = differences(&before.topics, &after.topics);
+    let deleted = changed.filter(|(_, _, new)| new.is_none());
+    deleted.map(|(id, _, _)| id).collect()
 }
 
 #[cfg(test)]
@@ -121,6 +118,8 @@ mod tests {
                     false => create(*n),
                 });
             }
+            let deleted: BTreeSet<Uuid> = old.intersection(&toggled).map(|n| id(*n)).collect();
+            prop_assert_eq!(deleted_topics(&before, &after), deleted);
             let expected = TopicScope::Only(toggled.into_iter().map(id).collect());
             prop_assert_eq!(TopicScope::changed(&before, &after), expected);
         }

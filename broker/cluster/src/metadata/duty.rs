@@ -57,10 +57,12 @@ impl ClusterState {
             Arc::make_mut(&mut self.settings).each.remove(&node);
         }
         // What it still has of deleted topics goes with its disk.
-        self.tombstones.retain(|_, left| {
+        for (id, mut left) in std::mem::take(&mut self.tombstones) {
             left.remove(&node);
-            !left.is_empty()
-        });
+            if !left.is_empty() {
+                self.tombstones.insert(id, left);
+            }
+        }
         Answer::Done
     }
 }

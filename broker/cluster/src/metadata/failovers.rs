@@ -5,6 +5,7 @@
 //! Not here: which topics permit it (`single_copy`), and what replicas do (`cluster::failover`).
 
 use super::command::{FailoverEnd, FailoverRequest, PartitionFence, TopicId};
+use imbl::OrdMap;
 use logd_proto::Uuid;
 use logd_replication::partition::PartitionSpec;
 use logd_replication::raft::DiskId;
@@ -57,7 +58,7 @@ pub struct Requester {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Failovers {
-    partitions: BTreeMap<TopicId, BTreeMap<i32, Failover>>,
+    partitions: OrdMap<TopicId, BTreeMap<i32, Failover>>,
     /// Start counter and number of each disk's last request.
     requests: BTreeMap<DiskId, (u64, u64)>,
 }

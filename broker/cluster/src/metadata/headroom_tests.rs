@@ -26,7 +26,7 @@ impl Fixture {
     }
 
     fn partitions(&mut self) -> &mut Vec<Vec<i32>> {
-        let topic = self.state.topics.values_mut().next().unwrap();
+        let (_, topic) = self.state.topics.iter_mut().next().unwrap();
         &mut std::sync::Arc::make_mut(topic).partitions
     }
 

@@ -51,7 +51,7 @@ pub(super) fn protect_earlier_placements(state: &mut ClusterState) {
         let racks = || replicas.iter().filter_map(rack_of);
         racks().any(|rack| racks().filter(|other| *other == rack).count() > 1)
     };
-    for topic in state.topics.values_mut() {
+    for (_, topic) in &mut state.topics {
         for index in 0..topic.partitions.len() {
             let replicas = &topic.partitions[index];
             // Racks may be configured later.

@@ -66,9 +66,12 @@ fn apply(state: &mut ClusterState, command: MirrorCommand) -> Result<(), Refusal
                 state.delete(topic.0, epoch);
             }
         }
-        MirrorCommand::Readmit { link, topics } => link_mut(state, &link)?
-            .deleted
-            .retain(|name| !topics.contains(name)),
+        MirrorCommand::Readmit { link, topics } => {
+            let deleted = &mut link_mut(state, &link)?.deleted;
+            for name in &topics {
+                deleted.remove(name);
+            }
+        }
         MirrorCommand::SetState {
             link,
             topics,

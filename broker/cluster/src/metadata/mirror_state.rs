@@ -1,9 +1,10 @@
 //! What the metadata stores about mirroring: no address and no credential. This is a format.
 
 use super::topic_id::TopicId;
+use imbl::OrdSet;
 use logd_replication::partition::{MirrorPhase, REFUSED_CLIENTS_MAX};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The client ID of a link, on both clusters.
 pub const MIRROR_CLIENT_ID: &str = "logd-mirror";
@@ -30,7 +31,7 @@ pub struct MirrorLink {
     pub options: LinkOptions,
     pub adds_topics: bool,
     /// Topics that were deleted here, and must not come back by themselves.
-    pub deleted: BTreeSet<String>,
+    pub deleted: OrdSet<String>,
 }
 
 /// As `LinkSpec` in `mirror.proto`.

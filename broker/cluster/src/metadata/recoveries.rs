@@ -46,7 +46,7 @@ pub(super) fn metadata_recovered(state: &mut ClusterState, generation: u32) -> A
     state.generation = state.generation.max(generation);
     state.next_producer_id += PRODUCER_IDS_APART;
     state.raise_producer_id_floor();
-    for topic in state.topics.values_mut() {
+    for (_, topic) in &mut state.topics {
         let topic = Arc::make_mut(topic);
         topic.moved.extend(0..topic.partitions.len() as i32);
     }

@@ -26,7 +26,8 @@ pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> 
         }
         RemoteCommand::Purged(topics) => {
             let deleted = &mut Arc::make_mut(&mut state.remote).deleted;
-            deleted.retain(|topic| !topics.contains(&topic.id));
+            let kept = deleted.iter().filter(|topic| !topics.contains(&topic.id));
+            *deleted = kept.cloned().collect();
         }
         RemoteCommand::Restore {
             topics,
@@ -119,7 +120,7 @@ fn remove_declared(state: &mut ClusterState, replaced: &ReplacedResources) {
     for (id, epoch) in &replaced.topics {
         state.delete(id.0, *epoch);
         // A later restore by name must not find the empty topic.
-        let deleted = Arc::make_mut(&mut state.remote).deleted.last_mut();
+        let deleted = Arc::make_mut(&mut state.remote).deleted.back_mut();
         if let Some(deleted) = deleted.filter(|deleted| deleted.id == *id) {
             deleted.name = id.to_string();
         }

@@ -1,6 +1,7 @@
 //! What the metadata stores about the bucket: its URL, deleted topics, restores and losses. This is a format.
 
 use super::topic_id::TopicId;
+use imbl::{OrdMap, Vector};
 use logd_base::access::{Acl, QuotaChange, Users};
 use logd_proto::Uuid;
 use logd_replication::partition::Manifest;
@@ -16,8 +17,8 @@ pub struct RemoteState {
     #[serde(default)]
     pub owners: Vec<u64>,
     /// Topics that may still have objects, in the order of their deletion.
-    pub deleted: Vec<TopicDefinition>,
-    pub restores: BTreeMap<TopicId, TopicRestore>,
+    pub deleted: Vector<TopicDefinition>,
+    pub restores: OrdMap<TopicId, TopicRestore>,
     /// Not acknowledged yet. Those of deleted topics do not count.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub losses: BTreeSet<RemoteLoss>,
@@ -86,7 +87,7 @@ pub struct TopicRestore {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterBackup {
     pub settings: BTreeMap<String, String>,
-    pub groups: BTreeMap<String, BTreeMap<String, String>>,
+    pub groups: OrdMap<String, BTreeMap<String, String>>,
     pub acls: Vec<Acl>,
     pub users: Users,
     pub quotas: Vec<QuotaChange>,

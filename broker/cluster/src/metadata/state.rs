@@ -6,61 +6,33 @@
 //! Not here: who proposes (`metadata_client`), where replicas go (`placement`), what runs on this broker (`reconcile`).
 
 use super::command::{
-    Answer, BrokerInfo, Duty, Recovery, Refusal, TopicId, TopicRecord, UNASSIGNED, is_zero,
+    Answer, BrokerInfo, Duty, Refusal, TopicId, TopicRecord, UNASSIGNED, is_zero,
 };
 use super::failovers::Failovers;
 use super::level::FeatureLevel;
 use super::mirror_state::{MirrorLinks, MirrorTopic};
-use super::remote_state::{RemoteState, TopicDefinition};
+use super::remote_state::RemoteState;
+use super::topic::{Tombstones, TopicMap};
+use imbl::OrdMap;
 use logd_base::access::{AccessKeys, Acl, Quotas, Rules, Users};
 use logd_base::config::live::ConfigOverrides;
-use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_base::config::topic::TopicConfig;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+pub use super::topic::Topic;
 
 /// Part of the format. Beyond so many names of deleted topics, the lowest floor of producer IDs becomes that of all topics.
 pub(super) const TOPIC_FLOORS_MAX: usize = 1_024;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Topic {
-    pub id: Uuid,
-    pub name: String,
-    pub internal: bool,
-    /// Node ids per partition, the preferred leader first.
-    pub partitions: Vec<Vec<i32>>,
-    /// How many replicas were asked for when there was a choice; absent: the usual number.
-    pub replication: Option<i16>,
-    /// The disks that those brokers had when the topic was created: they found its groups. A disk that
-    /// comes later, also under an old node id, is taken in by a group's leader.
-    pub disks: BTreeMap<i32, u64>,
-    /// Partitions that are being moved, with the replicas they had before.
-    pub moves: BTreeMap<i32, Vec<i32>>,
-    /// Partitions whose replicas have ever been changed. Their groups exist, so no disk founds them
-    /// again, even if it has forgotten everything.
-    pub moved: BTreeSet<i32>,
-    /// Partitions whose brokers an operator chose. No automatic repair changes them.
-    pub manually_placed: BTreeSet<i32>,
-    /// As `disks`, for the partitions from this number on, which were added later.
-    pub grown: BTreeMap<i32, BTreeMap<i32, u64>>,
-    /// Partitions that were recovered by force, and the last time of each.
-    pub recoveries: BTreeMap<i32, Recovery>,
-    /// Its leader epochs are above those of topics that were deleted before. Clients that knew one of the same name would
-    /// ignore a leader with an older epoch.
-    pub epochs_after: i32,
-    pub config: Arc<TopicConfig>,
-    pub overrides: BTreeMap<String, String>,
-    pub mirror: Option<Box<MirrorTopic>>,
-}
-
 /// The settings of each group.
-pub type GroupSettings = BTreeMap<String, BTreeMap<String, String>>;
+pub type GroupSettings = OrdMap<String, BTreeMap<String, String>>;
 
 /// An immutable copy of the state; the metadata's state machine publishes a new one after each
-/// command.
+/// command. A table that grows with the topics or groups must be persistent, so that the copies share it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClusterState {
     pub cluster: Option<String>,
@@ -73,7 +45,7 @@ pub struct ClusterState {
     pub certificates: BTreeMap<i32, String>,
     /// Disks of brokers that were decommissioned.
     pub removed: BTreeSet<u64>,
-    pub topics: BTreeMap<Uuid, Arc<Topic>>,
+    pub topics: TopicMap,
     /// Settings of brokers that were changed while they ran.
     pub settings: Arc<ConfigOverrides>,
     /// Settings of groups.
@@ -90,14 +62,13 @@ pub struct ClusterState {
     pub resources_applied: bool,
     /// The feature level that every broker understands. It never falls.
     pub features: FeatureLevel,
-    pub(super) names: HashMap<Arc<str>, Uuid>,
-    /// Deleted topics, with the brokers on whose disks replicas may still lie.
-    pub tombstones: BTreeMap<Uuid, BTreeSet<i32>>,
+    pub(super) names: imbl::HashMap<Arc<str>, Uuid>,
+    pub tombstones: Tombstones,
     pub(crate) next_producer_id: i64,
     /// Any partition may have lost the history of a producer below it. `None` below feature level 16.
     pub(crate) producer_id_floor: Option<i64>,
     /// Higher floors, for the names of deleted topics.
-    pub(super) topic_producer_floors: Arc<BTreeMap<String, i64>>,
+    pub(super) topic_producer_floors: OrdMap<String, i64>,
     pub(super) last_node_id: i32,
     /// The highest leader epoch of all topics that were deleted.
     pub(super) epochs_used: i32,
@@ -120,8 +91,8 @@ struct Saved {
     next_producer_id: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     producer_id_floor: Option<i64>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    topic_producer_floors: BTreeMap<String, i64>,
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    topic_producer_floors: OrdMap<String, i64>,
     #[serde(default)]
     last_node_id: i32,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -136,7 +107,7 @@ struct Saved {
     removed: BTreeSet<u64>,
     #[serde(default, skip_serializing_if = "ConfigOverrides::is_empty")]
     settings: ConfigOverrides,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     groups: GroupSettings,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     acls: Vec<Acl>,
@@ -161,22 +132,6 @@ struct Saved {
 }
 
 impl Topic {
-    /// Whether it holds the state of the built-in schema registry.
-    pub fn is_schema_registry(&self) -> bool {
-        self.internal && self.name == SCHEMAS_TOPIC
-    }
-
-    pub fn definition(&self) -> TopicDefinition {
-        TopicDefinition {
-            id: TopicId(self.id),
-            name: self.name.clone(),
-            internal: self.internal,
-            partitions: self.partitions.len() as u32,
-            replication_factor: self.partitions.first().map_or(1, Vec::len) as u32,
-            overrides: self.overrides.clone(),
-        }
-    }
-
     /// The disks that a partition's group begins with; none if the group is known to exist.
     pub fn founders(&self, state: &ClusterState, index: i32) -> BTreeSet<u64> {
         let replicas = self.target(index).filter(|_| !self.moved.contains(&index));
@@ -292,7 +247,7 @@ impl ClusterState {
     pub(super) fn raise_producer_id_floor(&mut self) {
         if let Some(floor) = &mut self.producer_id_floor {
             *floor = self.next_producer_id;
-            self.topic_producer_floors = Arc::default();
+            self.topic_producer_floors.clear();
         }
     }
 
@@ -301,11 +256,15 @@ impl ClusterState {
         if self.features < FeatureLevel::TOPIC_PRODUCER_FLOORS {
             return self.raise_producer_id_floor();
         }
-        let floors = Arc::make_mut(&mut self.topic_producer_floors);
+        let floors = &mut self.topic_producer_floors;
         floors.insert(topic.to_owned(), self.next_producer_id);
         if floors.len() > TOPIC_FLOORS_MAX {
             self.producer_id_floor = floors.values().min().copied();
-            floors.retain(|_, floor| Some(*floor) > self.producer_id_floor);
+            for (name, floor) in &floors.clone() {
+                if Some(*floor) == self.producer_id_floor {
+                    floors.remove(name);
+                }
+            }
         }
     }
 
@@ -320,7 +279,7 @@ impl ClusterState {
         if !self.remote.is_unused() {
             let remote = Arc::make_mut(&mut self.remote);
             remote.restores.remove(&TopicId(id));
-            remote.deleted.push(topic.definition());
+            remote.deleted.push_back(topic.definition());
         }
         if let Some(mirror) = &topic.mirror
             && let Some(link) = Arc::make_mut(&mut self.mirrors)
@@ -346,7 +305,7 @@ impl ClusterState {
             unreaped: self.tombstones.values().cloned().collect(),
             next_producer_id: self.next_producer_id,
             producer_id_floor: self.producer_id_floor,
-            topic_producer_floors: (*self.topic_producer_floors).clone(),
+            topic_producer_floors: self.topic_producer_floors.clone(),
             last_node_id: self.last_node_id,
             epochs_used: self.epochs_used,
             duties: self.duties.clone(),
@@ -385,7 +344,7 @@ impl ClusterState {
             tombstones: tombstones.collect(),
             next_producer_id: saved.next_producer_id,
             producer_id_floor: saved.producer_id_floor,
-            topic_producer_floors: Arc::new(saved.topic_producer_floors),
+            topic_producer_floors: saved.topic_producer_floors,
             last_node_id: saved
                 .last_node_id
                 .max(everybody.last().copied().unwrap_or(UNASSIGNED)),
@@ -536,6 +495,26 @@ mod tests {
             node: None,
         });
         assert!(s.tombstones.is_empty());
+    }
+
+    #[test]
+    fn a_removed_broker_counts_as_having_reaped() {
+        let mut s = ClusterState::default();
+        for (replica, rpc) in [(7, "a:1"), (8, "b:1")] {
+            s.apply(Command::RegisterBroker(broker(replica, 1, rpc)));
+        }
+        let [a, b] = [record("a", 1), record("b", 2)].map(|record| {
+            let id = record.id;
+            s.apply(Command::CreateTopic(record));
+            s.apply(Command::DeleteTopic { id, epoch: 0 });
+            id
+        });
+        let (ids, node) = (vec![a], Some(1));
+        s.apply(Command::Reaped { ids, node });
+        let (node, duty) = (2, Duty::Leaving);
+        s.apply(Command::SetDuty { node, duty });
+        assert_eq!(s.apply(Command::RemoveBroker { node }), Answer::Done);
+        assert_eq!(s.tombstones, Tombstones::unit(b.0, BTreeSet::from([1])));
     }
 
     #[test]

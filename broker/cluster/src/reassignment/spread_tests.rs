@@ -246,7 +246,7 @@ proptest! {
         for more in additions {
             let (topic, by_count) = (state.topic("t1").unwrap(), Headroom::default());
             let added = place(&state, Some(topic), more, replication, &|_| true, &by_count);
-            let first = state.topics.values_mut().next().unwrap();
+            let (_, first) = state.topics.iter_mut().next().unwrap();
             Arc::make_mut(first).partitions.extend(added.unwrap());
             // Another topic, which makes the totals a poor guide.
             add_topic(&mut state, vec![vec![1]; 5]);

@@ -53,7 +53,7 @@ impl ReplicaController {
         let mut schedule = ActionSchedule::default();
         let (mut actions, mut completion) = (JoinSet::new(), JoinSet::new());
         loop {
-            let state = view.borrow_and_update().clone();
+            let mut state = view.borrow_and_update().clone();
             let idle_interval = match *is_degraded.borrow_and_update() {
                 true => DEGRADED_SCAN_INTERVAL,
                 false => registry.scan_interval(IDLE_SCAN_INTERVAL),
@@ -92,7 +92,7 @@ impl ReplicaController {
                         schedule.finish(id, has_succeeded, Instant::now());
                     }
                     Some(ended) = completion.join_next() => { output(ended); }
-                    is_open = relevant_change(&mut view, &state) => match is_open {
+                    is_open = relevant_change(&mut view, &mut state) => match is_open {
                         true => break,
                         false => return,
                     },
@@ -170,12 +170,12 @@ fn output<T>(ended: Result<T, JoinError>) -> Option<T> {
     }
 }
 
-/// Waits until the metadata may ask for other members or another leader than `scanned` did. Returns false if the
-/// metadata group has stopped.
-async fn relevant_change(view: &mut View, scanned: &ClusterState) -> bool {
+/// Waits until the metadata may ask for other members or another leader than `seen` did, and advances `seen`. Returns
+/// false if the metadata group has stopped.
+async fn relevant_change(view: &mut View, seen: &mut Arc<ClusterState>) -> bool {
     while view.changed().await.is_ok() {
-        let state = view.borrow_and_update().clone();
-        if needs_scan(scanned, &state) {
+        let before = std::mem::replace(seen, view.borrow_and_update().clone());
+        if needs_scan(&before, seen) {
             return true;
         }
     }

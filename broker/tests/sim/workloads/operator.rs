@@ -265,7 +265,7 @@ impl Operator {
         if let Some(id) = self
             .lost_topics
             .iter()
-            .find(|id| state.topics.contains_key(id))
+            .find(|id| state.topics.contains_key(*id))
         {
             return Some(self.delete(cluster, *id));
         }

@@ -29,7 +29,7 @@ pub async fn check_new_cluster(
         let is_declared = has_file || resources.create_topics.iter().any(|t| t.name == topic.name);
         !is_declared || topic.internal || topic.mirror.is_some() || !topic.recoveries.is_empty()
     });
-    if let Some(topic) = used.or(view.remote.deleted.first()) {
+    if let Some(topic) = used.or(view.remote.deleted.front()) {
         return Err(in_use(&topic.name));
     }
     if !has_file && topics.is_empty() {
