@@ -30,6 +30,7 @@ use logd_replication::partition::{PartitionRegistry, epoch_of};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::coop::consume_budget;
 use tracing::info;
 
 /// Partitions of one topic: a typing error must not create a million groups.
@@ -228,11 +229,8 @@ fn check_name(name: &str) -> Result<(), CreateTopicError> {
 /// Metrics have '_' where a topic's name has '.', in Kafka and in tools that watch its topics. So
 /// names that differ only in that are refused.
 fn check_collision(state: &ClusterState, name: &str) -> Result<(), CreateTopicError> {
-    let as_metric = |name: &str| name.replace('.', "_");
-    let wanted = as_metric(name);
-    let may_collide = wanted.contains('_');
-    let mut others = state.topics.values().map(|t| t.name.as_str());
-    match others.find(|other| may_collide && as_metric(other) == wanted) {
+    let indexes = state.indexes();
+    match indexes.colliding_topic(name).map(|topic| &topic.name) {
         Some(other) => Err(CreateTopicError::InvalidName(format!(
             "Topic '{name}' collides with existing topic: {other}. '.' and '_' count as the same."
         ))),
@@ -400,6 +398,8 @@ impl TopicAdmin {
             let mut budget = PARTITIONS_PER_REQUEST_MAX;
             let mut window = CreationWindow::new(deadline);
             for topic in topics {
+                // A validation waits for nothing else.
+                consume_budget().await;
                 if let Some(Ok(CreatedTopic { id, partitions, .. })) = answers.last()
                     && !validate_only
                     // A partition whose preferred leader is down takes seconds however few others there are.

@@ -4,7 +4,7 @@
 //! four seconds to replace it. This only starts an election, after a pre-vote; Raft decides who wins.
 
 use super::host::TwoReplicaFailover;
-use super::status::is_concerned;
+use super::status::is_any_concerned;
 use crate::metadata::machine::METADATA_TOPIC;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -32,7 +32,7 @@ pub async fn monitor_controller(host: Arc<TwoReplicaFailover>) {
     let mut peer_states = host.peer_states();
     while peer_states.changed().await.is_ok() {
         let state = host.metadata().borrow().clone();
-        if !state.topics.values().any(|t| is_concerned(&state, t)) {
+        if !is_any_concerned(&state) {
             continue;
         }
         for _ in 0..ATTEMPTS {

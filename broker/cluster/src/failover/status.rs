@@ -15,6 +15,11 @@ pub(super) fn is_concerned(state: &ClusterState, topic: &Topic) -> bool {
     topic.config.single_copy() || state.failovers.has_topic(&topic.id)
 }
 
+/// Whether [`is_concerned`] holds for some topic.
+pub(super) fn is_any_concerned(state: &ClusterState) -> bool {
+    state.indexes().has_single_copy_topics() || state.failovers.has_any_topic()
+}
+
 /// Applies the rules to an open replica.
 pub(super) fn action_of(
     host: &TwoReplicaFailover,

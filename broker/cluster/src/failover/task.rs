@@ -5,7 +5,7 @@
 
 use super::host::{TwoReplicaFailover, has_controller};
 use super::rules::{Action, Obstacle, is_granted, may_request, partner};
-use super::status::{action_of, is_concerned};
+use super::status::{action_of, is_any_concerned, is_concerned};
 use crate::command_error::CommandError;
 use crate::metadata::command::{Command, FailoverEnd, FailoverRequest, PartitionFence, TopicId};
 use crate::metadata::state::{ClusterState, Topic};
@@ -80,7 +80,7 @@ impl TwoReplicaFailoverTask {
         let mut leaders = self.host.leader_changes();
         loop {
             let state = metadata.borrow_and_update().clone();
-            if !state.topics.values().any(|t| is_concerned(&state, t)) {
+            if !is_any_concerned(&state) {
                 match metadata.changed().await {
                     Ok(()) => continue,
                     Err(_) => return,

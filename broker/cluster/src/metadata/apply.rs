@@ -16,6 +16,12 @@ use super::state::ClusterState;
 impl ClusterState {
     /// Carries out one committed command.
     pub fn apply(&mut self, command: Command) -> Answer {
+        let answer = self.dispatch(command);
+        self.indexes.update(&self.topics, &self.tombstones);
+        answer
+    }
+
+    fn dispatch(&mut self, command: Command) -> Answer {
         if self.features >= FeatureLevel::REPLICA_PLACEMENT
             && let Some(node) = stale_broker(self, &command)
         {

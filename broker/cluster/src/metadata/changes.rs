@@ -40,6 +40,7 @@ impl TopicScope {
             mirrors: _,
             resources_applied: _,
             names: _,
+            indexes: _,
             next_producer_id: _,
             producer_id_floor: _,
             topic_producer_floors: _,

@@ -85,6 +85,10 @@ impl Failovers {
         failover.is_some_and(|failover| failover.ended_at.is_none())
     }
 
+    pub fn has_any_topic(&self) -> bool {
+        !self.partitions.is_empty()
+    }
+
     pub fn has_topic(&self, topic: &Uuid) -> bool {
         self.partitions.contains_key(&TopicId(*topic))
     }

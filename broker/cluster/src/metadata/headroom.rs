@@ -3,6 +3,7 @@
 //! A new replica shows in the load only later. So brokers are ranked by the replicas that they received recently,
 //! relative to their shares: a burst of topics is spread in proportion, instead of going to the emptiest broker.
 
+use super::roles::Role;
 use super::state::ClusterState;
 use logd_proto::collect::CollectBTree;
 use std::collections::BTreeMap;
@@ -30,21 +31,13 @@ pub struct ReplicaCounts {
 pub type CountsByBroker = BTreeMap<i32, ReplicaCounts>;
 
 pub fn count_replicas(state: &ClusterState) -> CountsByBroker {
-    let nodes = state.brokers.keys();
-    let mut counts = nodes.map(|id| (*id, ReplicaCounts::default())).collect();
-    for replicas in state.topics.values().flat_map(|t| &t.partitions) {
-        count_partition(&mut counts, replicas);
-    }
-    counts
-}
-
-fn count_partition(counts: &mut CountsByBroker, replicas: &[i32]) {
-    for (position, node) in replicas.iter().enumerate() {
-        if let Some(count) = counts.get_mut(node) {
-            count.replicas += 1;
-            count.leaders += usize::from(position == 0);
-        }
-    }
+    let roles = state.indexes().role_counts();
+    let count = |role: Role, node: i32| roles.get(&(role, node)).map_or(0, |n| *n as usize);
+    let counts = state.brokers.keys().map(|&node| {
+        let (leaders, replicas) = (count(Role::Leader, node), count(Role::Replica, node));
+        (node, ReplicaCounts { leaders, replicas })
+    });
+    counts.collect_btree()
 }
 
 /// The counts of a while ago. What a broker has beyond them was placed recently, through whichever broker.

@@ -118,6 +118,7 @@ impl StoredKind {
             failovers: _,
             features: _,
             names: _,
+            indexes: _,
             tombstones: _,
             last_node_id: _,
             epochs_used: _,

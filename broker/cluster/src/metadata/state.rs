@@ -9,6 +9,7 @@ use super::command::{
     Answer, BrokerInfo, Duty, Refusal, TopicId, TopicRecord, UNASSIGNED, is_zero,
 };
 use super::failovers::Failovers;
+use super::indexes::Indexes;
 use super::level::FeatureLevel;
 use super::mirror_state::{MirrorLinks, MirrorTopic};
 use super::remote_state::RemoteState;
@@ -64,6 +65,8 @@ pub struct ClusterState {
     pub features: FeatureLevel,
     pub(super) names: imbl::HashMap<Arc<str>, Uuid>,
     pub tombstones: Tombstones,
+    /// Read them through the method of the same name.
+    pub(super) indexes: Indexes,
     pub(crate) next_producer_id: i64,
     /// Any partition may have lost the history of a producer below it. `None` below feature level 16.
     pub(crate) producer_id_floor: Option<i64>,
@@ -164,6 +167,13 @@ impl ClusterState {
 
     pub fn topic_by_id(&self, id: &Uuid) -> Option<&Arc<Topic>> {
         self.topics.get(id)
+    }
+
+    /// The indexes are current after each command. If a table was changed directly since, the result includes that change.
+    pub(crate) fn indexes(&self) -> Indexes {
+        let mut indexes = self.indexes.clone();
+        indexes.update(&self.topics, &self.tombstones);
+        indexes
     }
 
     /// A link's topics, including the promoted ones.
@@ -373,6 +383,7 @@ impl ClusterState {
             state.names.insert(topic.name.as_str().into(), topic.id);
             state.topics.insert(topic.id, Arc::new(topic));
         }
+        state.indexes.update(&state.topics, &state.tombstones);
         Ok(state)
     }
 }

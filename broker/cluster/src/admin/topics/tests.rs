@@ -1,5 +1,6 @@
 use super::*;
-use crate::metadata::command::Command;
+use crate::metadata::command::{Answer, Command};
+use crate::metadata::level::FeatureLevel;
 use crate::metadata::register::tests::broker;
 
 fn one_broker() -> ClusterState {
@@ -64,6 +65,37 @@ fn names_that_metrics_could_not_tell_apart_are_refused() {
         );
     }
     assert!(plan(&state, named("a-b_c"), (1, 1)).is_ok());
+}
+
+#[test]
+fn creating_and_deleting_a_topic_allocates_about_as_much_beside_ten_times_as_many() {
+    let create = |state: &mut ClusterState, name: String| {
+        let (record, _) = plan(state, named(&name), (1, 1)).unwrap();
+        let id = record.id;
+        assert_eq!(state.apply(Command::CreateTopic(record)), Answer::Done);
+        id
+    };
+    let allocations = |topics: u32| {
+        let mut state = one_broker();
+        state.features = FeatureLevel::BASELINE;
+        for n in 0..topics {
+            create(&mut state, format!("old.{n}"));
+        }
+        // The state machine publishes a copy after each command.
+        let mut published = Vec::new();
+        let measured = allocation_counter::measure(|| {
+            for n in 0..50 {
+                let id = create(&mut state, format!("new.{n}"));
+                published.push(state.clone());
+                state.apply(Command::DeleteTopic { id, epoch: 0 });
+                published.push(state.clone());
+            }
+        });
+        assert!(published.iter().all(|copy| copy.topic("old.0").is_some()));
+        measured.count_total
+    };
+    let (few, many) = (allocations(200), allocations(2_000));
+    assert!(2 * many <= 3 * few, "{few} and {many} allocations");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use super::obstacle::PlacementObstacle;
 use super::space::{BrokerSpace, ClusterSpace};
 use crate::metadata::command::{Move, TopicId};
 use crate::metadata::headroom::{EVEN_HEADROOM, Headroom};
+use crate::metadata::roles::{Role, RoleCounts, count_roles, for_each_role};
 use crate::metadata::state::{ClusterState, Topic};
 use logd_proto::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,15 +15,6 @@ use std::ops::Range;
 
 /// Disks whose used fractions differ by less than this are equally good, and replica counts decide between them.
 const FILL_TOLERANCE: f64 = 0.1;
-
-/// What a broker is to a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Role {
-    Replica,
-    Leader,
-    SuccessorOf(i32),
-    FollowerOf(i32),
-}
 
 /// The partitions that are counted: those of one of the layout's topics, or all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,8 +46,6 @@ pub(super) struct ReplicaList {
     bytes: Option<u64>,
 }
 
-type RoleCounts = BTreeMap<(Role, i32), i64>;
-
 struct TopicCounts {
     /// `None` for a topic that is being created.
     id: Option<Uuid>,
@@ -86,34 +76,6 @@ pub struct Layout<'a> {
     holders: BTreeSet<(Role, i32, usize)>,
 }
 
-fn for_each_role(replicas: &[i32], mut visit: impl FnMut(Role, i32)) {
-    for (position, node) in replicas.iter().copied().enumerate() {
-        visit(Role::Replica, node);
-        match position {
-            0 => visit(Role::Leader, node),
-            _ => visit(Role::FollowerOf(replicas[0]), node),
-        }
-        if position == 1 {
-            visit(Role::SuccessorOf(replicas[0]), node);
-        }
-    }
-}
-
-fn count_roles<'a>(lists: impl Iterator<Item = &'a Vec<i32>>) -> RoleCounts {
-    // Most partitions have the same list as many others.
-    let mut distinct: BTreeMap<&[i32], i64> = BTreeMap::new();
-    for replicas in lists {
-        *distinct.entry(replicas).or_default() += 1;
-    }
-    let mut counts = RoleCounts::new();
-    for (replicas, partitions) in distinct {
-        for_each_role(replicas, |role, node| {
-            *counts.entry((role, node)).or_default() += partitions;
-        });
-    }
-    counts
-}
-
 fn retain_least<K: Ord + Copy>(nodes: &mut Vec<i32>, key: impl Fn(i32) -> K) {
     let keys: Vec<K> = nodes.iter().map(|node| key(*node)).collect();
     let least = keys.iter().min().copied();
@@ -139,7 +101,7 @@ impl<'a> Layout<'a> {
             lists: Vec::new(),
             imbalance: Imbalance::default(),
             topics: Vec::new(),
-            totals: count_roles(state.topics.values().flat_map(|t| &t.partitions)),
+            totals: state.indexes().role_counts(),
             holders: BTreeSet::new(),
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! Every step lowers the layout's `Imbalance`, so the search ends, and a search that starts from its result finds nothing.
 
-use super::layout::{Layout, Role, Scope};
+use super::layout::{Layout, Scope};
+use crate::metadata::roles::Role;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A step takes the best of this many partitions, which keeps it cheap in a large cluster.
