@@ -229,6 +229,13 @@ impl Disk {
         self.0.logs.lock().keys().copied().collect()
     }
 
+    /// As [`Self::logs`], for one topic.
+    pub fn logs_of(&self, topic: [u8; 16]) -> Vec<LogKey> {
+        let [first, last] = [0, u32::MAX].map(|partition| LogKey { topic, partition });
+        let logs = self.0.logs.lock();
+        logs.range(first..=last).map(|(key, _)| *key).collect()
+    }
+
     /// Logs whose deletion is not durable yet, for example on a full disk. A restart would bring
     /// them back.
     pub fn pending_deletions(&self) -> Vec<LogKey> {

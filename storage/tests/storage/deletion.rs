@@ -5,7 +5,7 @@
 use crate::common::transfer::Transfer;
 use crate::common::{ROOT, append_one, key, log_options, open, overwrite};
 use logd_storage::vfs::{Fault, SimFs, Vfs};
-use logd_storage::{Disk, DoneCallback, Log, LogEntryKind};
+use logd_storage::{Disk, DoneCallback, Log, LogEntryKind, LogKey};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -305,4 +305,17 @@ fn on_a_full_disk_the_old_files_go_from_between_the_new_ones() {
     transfer.install(&again, files, ignore_result()).unwrap();
     pump(&disk);
     assert_eq!(records(&again).len(), 24 * 700);
+}
+
+#[test]
+fn a_topic_lists_its_own_logs_until_they_are_deleted() {
+    let disk = open(&SimFs::new(1)).unwrap();
+    let keys = [(1, u32::MAX), (2, 0), (2, u32::MAX), (3, 0)].map(|(topic, partition)| LogKey {
+        topic: [topic; 16],
+        partition,
+    });
+    let _logs = keys.map(|key| disk.open_log(key, log_options()).unwrap());
+    assert_eq!(disk.logs_of([2; 16]), [keys[1], keys[2]]);
+    disk.delete_log(keys[1]).unwrap();
+    assert_eq!(disk.logs_of([2; 16]), [keys[2]]);
 }

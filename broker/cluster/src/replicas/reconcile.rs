@@ -181,7 +181,7 @@ impl ReplicaReconciler {
                 _ => TopicScope::All,
             };
             scope.extend(unfinished);
-            scope.extend(tombstones_of(&state, self.metadata.node_id()));
+            scope.extend(state.indexes().tombstones_of(self.metadata.node_id()));
             unfinished = self.reconcile(&state, &scope).await;
             self.done.send_modify(|n| *n += 1);
             let now = Instant::now();
@@ -207,21 +207,15 @@ impl ReplicaReconciler {
         }
     }
 
-    /// The logs on the disk that belong to the topics of `scope`, and perhaps others.
-    fn logs(&self, state: &ClusterState, scope: &TopicScope) -> Vec<LogKey> {
-        // The metadata does not say how many partitions a deleted topic had.
-        let mut deleted = tombstones_of(state, self.metadata.node_id());
-        if *scope == TopicScope::All || deleted.next().is_some() {
-            return self.storage.logs();
+    /// The logs on the disk that belong to the topics of `scope`.
+    fn logs(&self, scope: &TopicScope) -> Vec<LogKey> {
+        match scope {
+            TopicScope::All => self.storage.logs(),
+            TopicScope::Only(topics) => topics
+                .iter()
+                .flat_map(|topic| self.storage.logs_of(topic.to_bytes()))
+                .collect(),
         }
-        let keys = scope.topics(state).into_iter().flat_map(|topic| {
-            (0..topic.partitions.len() as u32).map(|partition| LogKey {
-                topic: topic.id.to_bytes(),
-                partition,
-            })
-        });
-        keys.filter(|key| self.storage.log(*key).is_some())
-            .collect()
     }
 
     /// Closes groups whose core has ended; the difference then opens them again.
@@ -390,7 +384,7 @@ impl ReplicaReconciler {
                     unfinished.insert(key.0);
                 }
             }
-            let on_disk = self.logs(state, scope);
+            let on_disk = self.logs(scope);
             let actions = diff_within(scope, state, node, &held, &released, &on_disk);
             let mut deleted: BTreeMap<Uuid, usize> = BTreeMap::new();
             let mut opening = JoinSet::new();
@@ -522,14 +516,19 @@ impl ReplicaReconciler {
     /// Tells the cluster that nothing of a deleted topic is left here.
     async fn reap(&self, state: &ClusterState) {
         let node = self.metadata.node_id();
-        if tombstones_of(state, node).next().is_none() {
+        let tombstones = state.indexes().tombstones_of(node);
+        if tombstones.is_empty() {
             return;
         }
-        let mut on_disk = self.storage.logs();
+        let mut on_disk: Vec<LogKey> = tombstones
+            .iter()
+            .flat_map(|topic| self.storage.logs_of(topic.to_bytes()))
+            .collect();
         // A restart would bring these back, and nobody would know any more that they are deleted.
         on_disk.extend(self.storage.pending_deletions());
         let on_disk: BTreeSet<[u8; 16]> = on_disk.iter().map(|k| k.topic).collect();
-        let ids: Vec<TopicId> = tombstones_of(state, node)
+        let ids: Vec<TopicId> = tombstones
+            .into_iter()
             .filter(|topic| !on_disk.contains(topic.as_bytes()))
             .map(TopicId)
             .collect();
@@ -553,12 +552,6 @@ impl ReplicaReconciler {
             warn!(%error, "tombstones kept for another round");
         }
     }
-}
-
-/// The deleted topics of which this broker may still have something.
-fn tombstones_of(state: &ClusterState, node: i32) -> impl Iterator<Item = Uuid> {
-    let tombstones = state.tombstones.iter();
-    tombstones.filter_map(move |(topic, left)| left.contains(&node).then_some(*topic))
 }
 
 /// Whether another replica leads and is there: it can write this one again.
