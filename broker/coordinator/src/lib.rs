@@ -20,6 +20,7 @@ mod service;
 mod shard;
 mod spec;
 mod timers;
+mod topic_index;
 mod worker;
 mod write_queue;
 
@@ -47,3 +48,4 @@ pub use shard::{
 };
 pub use spec::{ClientAccess, RefusalPolicy, ServiceSpec, StandbyPolicy};
 pub use timers::Timers;
+pub use topic_index::TopicIndex;

@@ -2,7 +2,7 @@
 //! are slow or have an unknown outcome.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -434,6 +434,36 @@ async fn a_deleted_topic_takes_its_offsets_along() {
     groups.topics_deleted([TOPIC_ID].into()).await;
     pause(50).await;
     assert_eq!(committed(&groups, "g").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_topic_concerns_only_the_loaded_groups_that_have_its_offsets() {
+    let (groups, log) = coordinator();
+    commit_offset(&groups, "g", 5).await.unwrap();
+    let mut elsewhere = commit("", -1, "t", 6);
+    elsewhere.offsets[0].topic_id = [8; 16];
+    let submitted = groups.submit("other", |ticket| Event::Commit(ticket, elsewhere));
+    submitted.await.unwrap().wait().await.unwrap().unwrap();
+    drop(groups);
+
+    // Each event of a group asks for its limits.
+    let events_of_other = Arc::new(AtomicUsize::new(0));
+    let counter = events_of_other.clone();
+    let settings = GroupCoordinatorSettings {
+        limits: Arc::new(move |id: &str| {
+            counter.fetch_add(usize::from(id == "other"), Ordering::Relaxed);
+            GroupLimits::default()
+        }),
+        ..GroupCoordinatorSettings::default()
+    };
+    let groups = GroupCoordinator::register(&runtime_over(log.clone()), settings).unwrap();
+    assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
+    let before = events_of_other.load(Ordering::Relaxed);
+    groups.topics_deleted([TOPIC_ID].into()).await;
+    pause(50).await;
+    assert_eq!(events_of_other.load(Ordering::Relaxed), before);
+    assert_eq!(committed(&groups, "g").await, Ok(None));
+    assert_eq!(committed(&groups, "other").await, Ok(Some(6)));
 }
 
 #[tokio::test(start_paused = true)]

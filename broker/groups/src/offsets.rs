@@ -17,6 +17,35 @@ pub(super) type PartitionKey = (Name, i32);
 /// One write: the new offset of each partition, or `None` to delete it.
 pub(super) type Change = Vec<(PartitionKey, Option<CommittedOffset>)>;
 
+/// Counts a store's offsets by the id of their topic.
+#[derive(Debug, Default)]
+struct TopicCounts {
+    /// No count is zero.
+    counts: BTreeMap<TopicId, usize>,
+    /// The topics that got their first offset (true) or lost their last (false), in that order.
+    changes: Vec<(TopicId, bool)>,
+}
+
+impl TopicCounts {
+    fn add(&mut self, offset: &CommittedOffset) {
+        let count = self.counts.entry(offset.topic_id).or_default();
+        *count += 1;
+        if *count == 1 {
+            self.changes.push((offset.topic_id, true));
+        }
+    }
+
+    fn remove(&mut self, offset: &CommittedOffset) {
+        match self.counts.get_mut(&offset.topic_id) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                self.counts.remove(&offset.topic_id);
+                self.changes.push((offset.topic_id, false));
+            }
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct OffsetStore {
     committed: BTreeMap<PartitionKey, CommittedOffset>,
@@ -24,11 +53,19 @@ pub(super) struct OffsetStore {
     transactional: BTreeMap<PartitionKey, Vec<(Producer, CommittedOffset)>>,
     /// The writes in flight, with the producer if they are transactional.
     in_flight: BTreeMap<WriteToken, (Option<Producer>, Change)>,
+    /// Counts the offsets of all three maps.
+    topics: TopicCounts,
 }
 
 impl OffsetStore {
     pub(super) fn is_empty(&self) -> bool {
         self.committed.is_empty() && self.transactional.is_empty() && self.in_flight.is_empty()
+    }
+
+    /// The topics that got their first offset (true) or lost their last (false) since the previous
+    /// call, oldest first. Offsets in flight and in transactions count.
+    pub(super) fn take_topic_changes(&mut self) -> Vec<(TopicId, bool)> {
+        std::mem::take(&mut self.topics.changes)
     }
 
     /// Registers a write as in flight, and returns its records.
@@ -46,6 +83,9 @@ impl OffsetStore {
                 value: value.clone(),
             })
             .collect();
+        for offset in change.iter().filter_map(|(_, value)| value.as_ref()) {
+            self.topics.add(offset);
+        }
         self.in_flight.insert(token, (transaction, change));
         records
     }
@@ -64,7 +104,7 @@ impl OffsetStore {
     pub(super) fn finish(&mut self, token: WriteToken) {
         if let Some((transaction, change)) = self.in_flight.remove(&token) {
             for (key, value) in change {
-                self.apply(key, value, transaction);
+                self.apply_counted(key, value, transaction);
             }
         }
     }
@@ -76,11 +116,17 @@ impl OffsetStore {
             match last {
                 Some(last) if commits => {
                     // It supersedes the offsets that other transactions wrote before it.
-                    let latest = staged.drain(..=last).next_back();
-                    let latest = latest.map(|(_, offset)| (key.clone(), offset));
-                    self.committed.extend(latest);
+                    for (_, offset) in staged.drain(..=last) {
+                        if let Some(superseded) = self.committed.insert(key.clone(), offset) {
+                            self.topics.remove(&superseded);
+                        }
+                    }
                 }
-                _ => staged.retain(|((by, _), _)| *by != producer),
+                _ => {
+                    for (_, aborted) in staged.extract_if(.., |((by, _), _)| *by == producer) {
+                        self.topics.remove(&aborted);
+                    }
+                }
             }
             !staged.is_empty()
         });
@@ -88,7 +134,11 @@ impl OffsetStore {
 
     /// Discards a write that failed.
     pub(super) fn abandon(&mut self, token: WriteToken) {
-        self.in_flight.remove(&token);
+        if let Some((_, change)) = self.in_flight.remove(&token) {
+            for offset in change.iter().filter_map(|(_, value)| value.as_ref()) {
+                self.topics.remove(offset);
+            }
+        }
     }
 
     pub(super) fn committed(&self) -> impl Iterator<Item = (&PartitionKey, &CommittedOffset)> {
@@ -201,16 +251,34 @@ impl OffsetStore {
         value: Option<CommittedOffset>,
         transaction: Option<Producer>,
     ) {
+        if let Some(offset) = &value {
+            self.topics.add(offset);
+        }
+        self.apply_counted(key, value, transaction);
+    }
+
+    /// Like [`Self::apply`], for an offset that `topics` already counts.
+    fn apply_counted(
+        &mut self,
+        key: PartitionKey,
+        value: Option<CommittedOffset>,
+        transaction: Option<Producer>,
+    ) {
         if let (Some(producer), Some(offset)) = (transaction, &value) {
             let staged = self.transactional.entry(key).or_default();
             staged.push((producer, offset.clone()));
             return;
         }
-        self.transactional.remove(&key);
-        match value {
+        for (_, superseded) in self.transactional.remove(&key).unwrap_or_default() {
+            self.topics.remove(&superseded);
+        }
+        let replaced = match value {
             Some(offset) => self.committed.insert(key, offset),
             None => self.committed.remove(&key),
         };
+        if let Some(replaced) = replaced {
+            self.topics.remove(&replaced);
+        }
     }
 }
 
@@ -227,6 +295,68 @@ impl TopicsInUse {
             Self::Nothing => false,
             Self::Topics(topics) => topics.contains(topic),
             Self::Unknown => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn offset_of(topic: u8) -> CommittedOffset {
+        CommittedOffset {
+            offset: 0,
+            leader_epoch: 0,
+            metadata: Name::default(),
+            commit_time: 0,
+            expire_time: None,
+            topic_id: [topic; 16],
+        }
+    }
+
+    fn scan_topics(store: &OffsetStore) -> BTreeSet<TopicId> {
+        let staged = store.transactional.values().flatten();
+        let staged = staged.map(|(_, offset)| offset);
+        let pending = store.in_flight_offsets();
+        let pending = pending.filter_map(|(_, value)| value.as_ref());
+        let all = store.committed.values().chain(staged).chain(pending);
+        all.map(|offset| offset.topic_id).collect_btree()
+    }
+
+    /// An action, a partition, a topic's id and a producer.
+    type Step = (u8, i32, Option<u8>, Option<i64>);
+
+    fn check_topic_changes(steps: Vec<Step>) {
+        let (mut store, mut reported) = (OffsetStore::default(), BTreeSet::new());
+        for (token, (action, partition, topic, producer)) in (1..).zip(steps) {
+            let (key, value) = ((Name::from("t"), partition), topic.map(offset_of));
+            let transaction: Option<Producer> = producer.map(|id| (id, 0));
+            let oldest = store.in_flight.keys().next().copied().unwrap_or(0);
+            match action {
+                0 => drop(store.begin(token, vec![(key, value)], transaction)),
+                1 => store.finish(oldest),
+                2 => store.abandon(oldest),
+                3 => store.apply(key, value, transaction),
+                _ => store.end_transaction(producer.unwrap_or(0), action == 4),
+            }
+            for (id, has_offsets) in store.take_topic_changes() {
+                let is_change = match has_offsets {
+                    true => reported.insert(id),
+                    false => reported.remove(&id),
+                };
+                assert!(is_change);
+            }
+            assert_eq!(reported, scan_topics(&store));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_reported_topics_are_those_that_have_offsets(
+            steps in prop::collection::vec((0..6u8, 0..2i32, prop::option::of(0..3u8), prop::option::of(0..2i64)), 0..80)
+        ) {
+            check_topic_changes(steps);
         }
     }
 }

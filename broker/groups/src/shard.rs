@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use logd_base::metrics;
 use logd_coordinator::{
     Content, Lease, LogPosition, LogRecord, Millis, Producer, Responder, Shard, ShardFactory,
-    Timers, Write, WriteClass, WriteError,
+    Timers, TopicIndex, Write, WriteClass, WriteError,
 };
 use logd_proto::record_batch::Marker;
 use logd_replication::partition::{MarkerRequest, TransactionTracker};
@@ -121,6 +121,7 @@ impl ShardFactory for GroupShardFactory {
             index: self.index,
             settings: self.settings.clone(),
             groups: HashMap::new(),
+            topic_index: TopicIndex::default(),
             timers: Timers::default(),
             transactions: OpenTransactions::new(self.tracker.clone()),
             epoch: 0,
@@ -175,6 +176,8 @@ pub struct GroupShard {
     index: i32,
     settings: GroupCoordinatorSettings,
     groups: HashMap<Name, Group>,
+    /// The groups that have offsets of each topic.
+    topic_index: TopicIndex,
     timers: Timers<Name>,
     transactions: OpenTransactions,
     epoch: i32,
@@ -208,6 +211,7 @@ impl Shard for GroupShard {
                 .entry(id.clone())
                 .or_insert_with(|| Group::new(id, GroupLimits::default()));
             group.replay(now, record, staged_by);
+            update_topic_index(&mut self.topic_index, group);
             if let Some(producer) = staged_by {
                 self.transactions.add_group(producer, group.id.clone());
             }
@@ -237,7 +241,9 @@ impl Shard for GroupShard {
                 drop(responder.send(self.committed(at_most)));
             }
             ShardMessage::TopicsDeleted(topics) => {
-                self.broadcast(|| Event::TopicsDeleted(topics.clone()));
+                for (id, deleted) in self.topic_index.groups_of(topics) {
+                    self.step(&id, Event::TopicsDeleted(deleted));
+                }
             }
         }
     }
@@ -440,6 +446,7 @@ impl GroupShard {
         group.set_clock_offset((self.settings.wall_clock)() - now);
         let generation = group.membership.generation();
         let effects = group.step(now, &(self.settings.catalog)(), event);
+        update_topic_index(&mut self.topic_index, group);
         self.jobs
             .extend(group.take_job().map(|job| (id.clone(), job)));
         if group.membership.generation() > generation {
@@ -480,5 +487,11 @@ impl GroupShard {
         if let Some(due) = self.groups.get(id).and_then(Group::next_deadline) {
             self.timers.wake(id, due);
         }
+    }
+}
+
+fn update_topic_index(index: &mut TopicIndex, group: &mut Group) {
+    for (topic, has_offsets) in group.offsets.store.take_topic_changes() {
+        index.set(topic, &group.id, has_offsets);
     }
 }

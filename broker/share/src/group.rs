@@ -27,6 +27,16 @@ pub enum RecordKey {
     Partition(PartitionId),
 }
 
+impl RecordKey {
+    /// The topic whose state the record holds.
+    pub fn topic(&self) -> Option<Uuid> {
+        match self {
+            Self::Group | Self::Member(_) => None,
+            Self::Topic(id) | Self::Partition((id, _)) => Some(*id),
+        }
+    }
+}
+
 /// What a request depends on besides the group.
 pub struct RequestContext<'a> {
     pub now: Millis,
@@ -136,6 +146,12 @@ impl ShareGroup {
     pub fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         let of_partitions = self.partitions.keys().map(|id| id.0);
         self.topics.keys().copied().chain(of_partitions)
+    }
+
+    /// Whether [`Self::topic_ids`] has this one.
+    pub fn has_topic(&self, id: Uuid) -> bool {
+        let mut partitions = self.partitions.range((id, i32::MIN)..=(id, i32::MAX));
+        self.topics.contains_key(&id) || partitions.next().is_some()
     }
 
     pub fn next_deadline(&self) -> Option<Millis> {

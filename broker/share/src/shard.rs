@@ -10,8 +10,8 @@ use crate::group::{RecordKey, RequestContext, ShareGroup};
 use crate::{Name, PartitionId};
 use futures_util::future::BoxFuture;
 use logd_coordinator::{
-    Content, Lease, LogPosition, LogRecord, Millis, Responder, Shard, ShardFactory, Timers, Write,
-    WriteClass, WriteError,
+    Content, Lease, LogPosition, LogRecord, Millis, Responder, Shard, ShardFactory, Timers,
+    TopicIndex, Write, WriteClass, WriteError,
 };
 use logd_proto::{ErrorCode, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +55,8 @@ struct WriteRound {
 pub struct ShareShard {
     host: Arc<dyn ShareHost>,
     groups: BTreeMap<Name, ShareGroup>,
+    /// The groups that have state of each topic.
+    topic_index: TopicIndex,
     timers: Timers<Name>,
     /// The records of the next round, and the responses that wait for it.
     changed: BTreeSet<(Name, RecordKey)>,
@@ -74,6 +76,7 @@ impl ShardFactory for ShareShardFactory {
         ShareShard {
             host: self.0.clone(),
             groups: BTreeMap::new(),
+            topic_index: TopicIndex::default(),
             timers: Timers::default(),
             changed: BTreeSet::new(),
             waiting: Vec::new(),
@@ -84,7 +87,9 @@ impl ShardFactory for ShareShardFactory {
     }
 
     fn activate(&mut self, shard: &mut ShareShard, _epoch: i32) {
-        shard.for_all(ShareGroup::activate);
+        for id in shard.groups.keys().cloned().collect::<Vec<_>>() {
+            shard.step(&id, ShareGroup::activate);
+        }
         for group in shard.groups.values() {
             let missing = group.topic_ids().filter(|id| self.0.lacks_topic(id));
             shard.missing_topics.extend(missing);
@@ -127,8 +132,13 @@ impl ShareShard {
         };
         let group = self.groups.entry(id.clone()).or_default();
         let output = step(group, &context);
-        let changed = group.take_changed().into_iter();
-        self.changed.extend(changed.map(|key| (id.clone(), key)));
+        for key in group.take_changed() {
+            if let Some(topic) = key.topic() {
+                self.topic_index
+                    .set(topic.to_bytes(), id, group.has_topic(topic));
+            }
+            self.changed.insert((id.clone(), key));
+        }
         if let Some(deadline) = group.next_deadline() {
             self.timers.wake(id, deadline);
         }
@@ -136,12 +146,6 @@ impl ShareShard {
             self.groups.remove(id);
         }
         output
-    }
-
-    fn for_all(&mut self, step: impl Fn(&mut ShareGroup, &RequestContext<'_>)) {
-        for id in self.groups.keys().cloned().collect::<Vec<_>>() {
-            self.step(&id, &step);
-        }
     }
 
     fn respond(&mut self, responder: Responder<Response>, response: Response) {
@@ -166,8 +170,14 @@ impl Shard for ShareShard {
             (None, Some(topic), Some(index)) => RecordKey::Partition((topic.into(), index)),
             _ => return Err("a share group's record has an unknown kind of key".into()),
         };
-        let group = self.groups.entry(key.group.into()).or_default();
-        group.replay(selected, record.value)
+        let (id, topic) = (Name::from(key.group), selected.topic());
+        let group = self.groups.entry(id.clone()).or_default();
+        group.replay(selected, record.value)?;
+        if let Some(topic) = topic {
+            self.topic_index
+                .set(topic.to_bytes(), &id, group.has_topic(topic));
+        }
+        Ok(())
     }
 
     fn handle(&mut self, message: Message) {
@@ -199,7 +209,12 @@ impl Shard for ShareShard {
                 drop(responder.send(positions.take(limit).collect()));
             }
             Message::TopicsDeleted(topics) => {
-                self.for_all(|group, _| group.forget_topics(|id| topics.contains(id)));
+                let deleted = topics.iter().map(|topic| topic.to_bytes());
+                for id in self.topic_index.groups_of(deleted).into_keys() {
+                    self.step(&id, |group, _| {
+                        group.forget_topics(|topic| topics.contains(topic))
+                    });
+                }
             }
         }
     }

@@ -11,7 +11,7 @@ use logd_base::config::start::{ShareConfig, ShareSettings};
 use logd_coordinator::{Content, LogPosition, LogRecord, Shard, ShardFactory, WriteError};
 use logd_proto::{ErrorCode, Uuid};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering::Relaxed};
 use tokio::sync::oneshot;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
@@ -24,6 +24,8 @@ struct Host {
     /// The metadata lacks the topic until a read barrier succeeds.
     is_lagging: AtomicBool,
     fails_next_barrier: AtomicBool,
+    /// Each step of a group reads its settings.
+    steps: AtomicUsize,
 }
 
 impl ShareHost for Host {
@@ -54,6 +56,7 @@ impl ShareHost for Host {
     }
 
     fn settings(&self, _: &str) -> ShareSettings {
+        self.steps.fetch_add(1, Relaxed);
         ShareConfig::default().for_group(None)
     }
 
@@ -316,6 +319,27 @@ async fn a_load_drops_the_state_of_a_deleted_topic_but_not_for_lagging_metadata(
         let listed = coordinator.call(Operation::ListOffsets(())).unwrap();
         let offsets = Vec::from_iter(listed.partitions.iter().map(|p| end_offset(&p.value)));
         assert_eq!(offsets, expected);
+    }
+}
+
+#[test]
+fn a_deleted_topic_concerns_only_the_groups_that_have_its_state() {
+    for fails_over in [false, true] {
+        let mut coordinator = Coordinator::new(1);
+        coordinator.heartbeat("a", 0).unwrap();
+        coordinator.load(0, 0).unwrap();
+        if fails_over {
+            coordinator.fail_over();
+        }
+        for (topic, steps) in [(Uuid::from_bytes([8; 16]), 0), (TOPIC, 1), (TOPIC, 0)] {
+            coordinator.host.steps.store(0, Relaxed);
+            coordinator
+                .shard
+                .handle(Message::TopicsDeleted([topic].into()));
+            assert_eq!(coordinator.host.steps.load(Relaxed), steps);
+        }
+        let listed = coordinator.call(Operation::ListOffsets(())).unwrap();
+        assert!(listed.partitions.is_empty());
     }
 }
 
