@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use crate::membership::Membership;
 use crate::tests::{GroupHarness, commit, old_client};
 use crate::*;
 
@@ -238,6 +239,15 @@ impl Run {
             "generations only rise, also over crashes, until the group is forgotten"
         );
         self.highest_generation = generation;
+        if let Membership::Classic(classic) = &group.membership
+            && !classic.is_writing()
+            && let Some(timeout) = classic.metadata.earliest_timeout()
+        {
+            assert!(
+                classic.next_deadline().is_some_and(|due| due <= timeout),
+                "no tick is late"
+            );
+        }
         let remembered = group.persisted();
         if group.membership.state_name() == "Stable" {
             let record = remembered.group.as_ref().unwrap();

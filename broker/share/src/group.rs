@@ -64,6 +64,8 @@ pub struct ShareGroup {
     topics: BTreeMap<Uuid, TopicValue>,
     partitions: BTreeMap<PartitionId, PartitionValue>,
     changed: BTreeSet<RecordKey>,
+    /// No session expires earlier. Heartbeats do not keep it exact, because that takes a scan of the members.
+    next_timeout: Option<Millis>,
 }
 
 impl ShareGroup {
@@ -116,6 +118,7 @@ impl ShareGroup {
         for member in self.members.values_mut() {
             member.deadline = cx.now + cx.settings.session_timeout_ms;
         }
+        self.update_next_timeout();
         if self.has_members() {
             self.refresh_topics(cx);
         }
@@ -154,8 +157,13 @@ impl ShareGroup {
         self.topics.contains_key(&id) || partitions.next().is_some()
     }
 
+    /// When [`Self::expire`] is due, which may be before any session expires.
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.members.values().map(|member| member.deadline).min()
+        self.next_timeout
+    }
+
+    fn update_next_timeout(&mut self) {
+        self.next_timeout = self.members.values().map(|member| member.deadline).min();
     }
 
     /// Removes the members whose sessions have expired, and returns their ids.
@@ -163,6 +171,7 @@ impl ShareGroup {
         let expired = self.members.iter().filter(|(_, m)| m.deadline <= now);
         let expired: Vec<_> = expired.map(|(id, _)| id.clone()).collect();
         expired.iter().for_each(|id| self.remove_member(id));
+        self.update_next_timeout();
         expired
     }
 
@@ -247,6 +256,11 @@ impl ShareGroup {
         if let Some(member) = self.members.get_mut(&id) {
             member.deadline = cx.now + cx.settings.session_timeout_ms;
             member.epochs = Some((sent_epoch, epoch));
+            self.next_timeout = Some(
+                self.next_timeout
+                    .unwrap_or(Millis::MAX)
+                    .min(member.deadline),
+            );
         }
         Ok(Response {
             epoch,

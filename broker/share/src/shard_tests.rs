@@ -5,6 +5,7 @@ use crate::format::{
     Heartbeat, MemberValue, Operation, PartitionEntry, PartitionValue, Reset, Resets, Response,
     Snapshot,
 };
+use crate::group::{RequestContext, ShareGroup};
 use crate::shard::{Message, ShareShard, ShareShardFactory};
 use futures_util::future::BoxFuture;
 use logd_base::config::start::{ShareConfig, ShareSettings};
@@ -229,6 +230,30 @@ fn members_survive_a_failover_and_expire_without_heartbeats() {
         .assignment
         .unwrap();
     assert_eq!(assignment.topics[0].partitions, [0, 1]);
+}
+
+#[test]
+fn a_heartbeat_leaves_the_search_for_the_next_timeout_to_the_timer() {
+    let settings = ShareConfig::default().for_group(None);
+    let (mut group, timeout) = (ShareGroup::default(), settings.session_timeout_ms);
+    for now in [0, 1_000] {
+        let heartbeat = Operation::Heartbeat(Heartbeat {
+            member_id: "a".into(),
+            member_epoch: 0,
+            metadata: Some(MemberValue::default()),
+            may_create_group: true,
+        });
+        let context = RequestContext {
+            now,
+            settings: &settings,
+            topic: &|_| None,
+            random: 0,
+        };
+        assert!(group.handle(heartbeat, &context).is_ok());
+        assert_eq!(group.next_deadline(), Some(timeout));
+    }
+    assert!(group.expire(timeout).is_empty());
+    assert_eq!(group.next_deadline(), Some(timeout + 1_000));
 }
 
 #[test]

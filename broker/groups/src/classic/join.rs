@@ -25,6 +25,7 @@ impl ClassicGroup {
             Ok(()) if join.instance_id.is_some() => self.join_static(now, ticket, join, out),
             Ok(()) => self.join_new_member(now, ticket, join, out),
         }
+        self.metadata.update_next_timeout();
     }
 
     fn admit(&self, join: &ClassicJoinRequest) -> Result<(), GroupError> {

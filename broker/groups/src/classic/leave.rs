@@ -28,6 +28,7 @@ impl ClassicGroup {
             // The rebalance may have been waiting only for a pending member that has now left.
             self.try_complete_join(now, out);
         }
+        self.metadata.update_next_timeout();
         match &mut self.writing {
             // The last member gets its response only after its removal is committed.
             Some(PendingChange {

@@ -36,6 +36,9 @@ pub(crate) struct ClassicMetadata {
     pub(super) static_members: BTreeMap<Name, Name>,
     /// Member ids that were issued but not yet used, with their expiry times.
     pub(super) pending: BTreeMap<Name, Millis>,
+    /// No session or pending member id expires earlier. Heartbeats do not keep it exact, because
+    /// that takes a scan of the members.
+    pub(super) next_timeout: Option<Millis>,
     last_join_order: u64,
 }
 
@@ -151,7 +154,21 @@ impl ClassicMetadata {
     pub fn renew_session(&mut self, now: Millis, member_id: &Name) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.renew_session(now);
+            // The new deadline is the earlier one if the member is new, or has shortened its timeout.
+            let timeouts = self.next_timeout.into_iter().chain(member.expires_at());
+            self.next_timeout = timeouts.min();
         }
+    }
+
+    /// When the first session or pending member id expires. Visits every member.
+    pub fn earliest_timeout(&self) -> Option<Millis> {
+        let sessions = self.members.values().filter_map(Member::expires_at);
+        sessions.chain(self.pending.values().copied()).min()
+    }
+
+    /// Must follow every change of the members, except for [`Self::renew_session`].
+    pub(super) fn update_next_timeout(&mut self) {
+        self.next_timeout = self.earliest_timeout();
     }
 
     pub(super) fn next_join_order(&mut self) -> u64 {

@@ -4,7 +4,6 @@
 //! cannot undo what a client was told. At most one such change is in flight; until it completes,
 //! the caller holds back requests that could cause another.
 
-use super::member::Member;
 use super::metadata::ClassicMetadata;
 use super::rebalance::{InitialDelay, MembershipChange};
 use crate::event::{
@@ -91,9 +90,11 @@ impl ClassicGroup {
         } else {
             self.phase = Phase::Stable;
         }
+        self.metadata.update_next_timeout();
     }
 
-    /// When the next tick is due. Timers are suspended while a write is in flight.
+    /// When the next tick is due, which may be before anything expires. Timers are suspended while
+    /// a write is in flight.
     pub fn next_deadline(&self) -> Option<Millis> {
         if self.writing.is_some() {
             return None;
@@ -102,16 +103,8 @@ impl ClassicGroup {
             Phase::Preparing { deadline, .. } => Some(deadline),
             Phase::Empty | Phase::Completing | Phase::Stable => None,
         };
-        let sessions = self
-            .metadata
-            .members
-            .values()
-            .filter_map(Member::expires_at);
-        sessions
-            .chain(self.metadata.pending.values().copied())
-            .chain(joining)
-            .chain(self.sync_deadline)
-            .min()
+        let deadlines = [self.metadata.next_timeout, joining, self.sync_deadline];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Whether the group has no members and no stored state, and so can be dropped.
@@ -145,6 +138,7 @@ impl ClassicGroup {
         self.metadata
             .fail_waiting_syncs(now, GroupError::RebalanceInProgress, out);
         self.fail_waiting_joins(now, GroupError::RebalanceInProgress, out);
+        self.metadata.update_next_timeout();
     }
 
     pub fn describe(&self) -> ClassicDescription {
@@ -216,6 +210,7 @@ impl ClassicGroup {
         if self.writing.is_none() && self.sync_deadline.is_some_and(|deadline| deadline <= now) {
             self.on_sync_deadline(now, out);
         }
+        self.metadata.update_next_timeout();
     }
 
     fn expire_members(&mut self, now: Millis, out: &mut Outbox) {
@@ -270,6 +265,7 @@ impl ClassicGroup {
                 Ok(()) => self.apply(now, writing.change, out),
                 Err(why) => self.on_write_failed(now, writing.change, why, out),
             }
+            self.metadata.update_next_timeout();
         }
     }
 }

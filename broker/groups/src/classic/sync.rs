@@ -35,6 +35,7 @@ impl ClassicGroup {
             let response = self.sync_member(now, &sync.member_id);
             out.reply(ticket.accept(response));
         }
+        self.metadata.update_next_timeout();
     }
 
     fn check_sync(&self, sync: &ClassicSyncRequest) -> Result<(), GroupError> {

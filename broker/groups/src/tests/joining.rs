@@ -412,3 +412,35 @@ fn only_a_stable_group_describes_its_protocol_and_assignments() {
     assert_eq!((seen.state, &*seen.protocol), ("PreparingRebalance", ""));
     assert!(seen.members[1].assignment.is_empty());
 }
+
+#[test]
+fn heartbeats_and_commits_leave_the_search_for_the_next_timeout_to_the_tick() {
+    let mut world = GroupHarness::new();
+    let generation = world.stable_pair();
+    let first_timeout = world.now + 10_000;
+    world.advance_time(4_000);
+    assert_eq!(world.heartbeat("a-1", generation), Ok(()));
+    received(world.commit("b-2", generation, 1)).unwrap();
+    assert_eq!(world.group.next_deadline(), Some(first_timeout));
+    world.advance_time(6_000);
+    assert_eq!(world.group.next_deadline(), Some(first_timeout + 4_000));
+    assert_eq!(world.group.membership.members_count(), 2);
+}
+
+#[test]
+fn a_heartbeat_that_shortens_a_session_advances_the_tick() {
+    let mut world = GroupHarness::new();
+    let long_session = ClassicJoinRequest {
+        session_timeout: 50_000,
+        ..old_client("a")
+    };
+    let generation = joined(&mut world.join(long_session)).generation;
+    // Until its heartbeat, the new member has the long timeout of a first JoinGroup.
+    let _waiting = world.join(old_client("b"));
+    assert_eq!(world.group.next_deadline(), Some(world.now + 50_000));
+    assert_eq!(
+        world.heartbeat("b-2", generation),
+        Err(GroupError::RebalanceInProgress)
+    );
+    assert_eq!(world.group.next_deadline(), Some(world.now + 10_000));
+}
