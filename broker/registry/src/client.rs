@@ -101,6 +101,7 @@ impl CoordinatorClient {
             subject,
             next_page: Some(scan),
             page: Vec::new().into_iter(),
+            subject_checksum: None,
         }
     }
 }
@@ -111,6 +112,8 @@ pub struct VersionCursor<'a> {
     subject: Option<&'a str>,
     next_page: Option<Scan>,
     page: std::vec::IntoIter<SchemaVersion>,
+    /// [`Response::subject_checksum`] of the last page that was read.
+    pub subject_checksum: Option<u64>,
 }
 
 impl VersionCursor<'_> {
@@ -127,6 +130,7 @@ impl VersionCursor<'_> {
                 ..scan
             });
             self.page = page.versions.into_iter();
+            self.subject_checksum = page.subject_checksum;
         }
         Ok(self.page.next())
     }

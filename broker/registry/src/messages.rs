@@ -4,6 +4,7 @@ use crate::definition::{SchemaDefinition, parse_object};
 use crate::error::{ApiError, ErrorCode, Result};
 use crate::settings::Settings;
 use bytes::Bytes;
+use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 #[derive(Clone, prost::Message)]
@@ -177,6 +178,14 @@ impl SchemaVersion {
         id.is_none_or(|id| id == self.id) && version.is_none_or(|version| version == self.version)
     }
 
+    /// Its part of [`Response::subject_checksum`].
+    pub fn checksum(&self) -> u64 {
+        let fields = [self.version, self.id, i32::from(self.is_deleted)].map(i32::to_be_bytes);
+        let hash = digest(&SHA256, fields.as_flattened());
+        let first = hash.as_ref().first_chunk::<8>();
+        first.map_or(0, |bytes| u64::from_be_bytes(*bytes))
+    }
+
     pub fn record(&self) -> Result<Value> {
         parse_object(&self.value).map_err(|why| self.unreadable(&why))
     }
@@ -216,6 +225,10 @@ pub struct Response {
     /// The JSON of a status, or of an adoption's report.
     #[prost(string, tag = "8")]
     pub report: String,
+    /// In a scan of one subject, the XOR of the checksums of all its versions, whether or not they are selected. Brokers
+    /// of 0.1.5 neither send nor read it.
+    #[prost(fixed64, optional, tag = "9")]
+    pub subject_checksum: Option<u64>,
 }
 
 impl Response {

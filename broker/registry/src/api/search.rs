@@ -4,7 +4,7 @@ use super::context::RegistryApi;
 use crate::definition::SchemaDefinition;
 use crate::error::Result;
 use crate::messages::{IndexKey, Scan, SchemaVersion};
-use crate::spellings::{Equality, Fingerprints, Spellings};
+use crate::spellings::{Equality, Fingerprints, Spellings, SubjectListing};
 use crate::store::FINGERPRINT_FIELD;
 use logd_schemas::Format;
 
@@ -48,7 +48,7 @@ impl VersionSearch<'_> {
         };
         let identical = wanted(Equality::Identity, &[identity]);
         if self.definition.format() == Ok(Format::Protobuf) {
-            let adopted = self.list(Some(IndexKey::Adopted(())), false).await?;
+            let adopted = self.list(IndexKey::Adopted(()), false).await?;
             return self.by_parsing(adopted, &identical).await;
         }
         // Java's serializer sends the whole schema of a generated class, also if it was registered with references.
@@ -57,10 +57,8 @@ impl VersionSearch<'_> {
             false => Vec::new(),
         };
         let reprinted = wanted(Equality::Reprinted, &[java_text, &in_java.text]);
-        // Only this step grows with the subject's history, so it is made once for all spellings.
-        let mut candidates = self.list(None, false).await?;
         let all = [&identical[..], &inlined, &reprinted].concat();
-        self.api.spellings.narrow(&mut candidates, &all);
+        let candidates = self.candidates(&all).await?;
         for wanted in [&identical, &inlined] {
             if let found @ Some(_) = self.by_parsing(candidates.clone(), wanted).await? {
                 return Ok(found);
@@ -77,7 +75,27 @@ impl VersionSearch<'_> {
     /// Finds a version with this text, or with this identity in its record.
     pub async fn by_text(&self, text: &str) -> Result<Option<SchemaVersion>> {
         let index = IndexKey::Fingerprint(self.definition.fingerprint(text));
-        Ok(self.list(Some(index), true).await?.pop())
+        Ok(self.list(index, true).await?.pop())
+    }
+
+    /// The versions that may have one of these fingerprints. If the subject has only grown since this broker's previous
+    /// search, only its new versions are listed.
+    async fn candidates(&self, wanted: &Fingerprints) -> Result<Vec<SchemaVersion>> {
+        let cache = &self.api.spellings;
+        let mut from = cache.last_indexed(self.subject);
+        // A whole listing always has a result, so this repeats at most once.
+        loop {
+            let mut listing = SubjectListing::new(self.subject, from.take());
+            let mut versions = self.api.client.scan(Some(self.subject), listing.scan());
+            while let Some(version) = versions.next().await? {
+                listing.versions.push(version);
+            }
+            listing.checksum = versions.subject_checksum;
+            if let Some(mut found) = cache.candidates(&listing, wanted, self.with_deleted) {
+                found.retain(|version| version.matches(self.id, self.version));
+                return Ok(found);
+            }
+        }
     }
 
     /// Parses only the versions that this broker has not parsed before, and the one that it returns.
@@ -113,9 +131,9 @@ impl VersionSearch<'_> {
         Ok(None)
     }
 
-    async fn list(&self, index: Option<IndexKey>, with_values: bool) -> Result<Vec<SchemaVersion>> {
+    async fn list(&self, index: IndexKey, with_values: bool) -> Result<Vec<SchemaVersion>> {
         let scan = Scan {
-            index,
+            index: Some(index),
             with_deleted: self.with_deleted,
             with_values,
             ..Scan::default()

@@ -35,7 +35,11 @@ pub fn scan(
         };
         return Err(ErrorCode::SchemaNotFound.with(format!("Schema {id} not found{cause}")));
     }
-    let (mut page, mut bytes) = (Response::default(), 0);
+    let mut page = Response {
+        subject_checksum: subject.map(|subject| state.checksum(subject)),
+        ..Response::default()
+    };
+    let mut bytes = 0;
     let mut latest: Option<&SchemaVersion> = None;
     for (visited, version) in state
         .scan_from(scan.index.clone(), first_subject, first_version)

@@ -20,6 +20,8 @@ type Versions<'a> = Box<dyn DoubleEndedIterator<Item = &'a SchemaVersion> + 'a>;
 #[derive(Default)]
 pub struct RegistryState {
     versions: BTreeMap<IndexEntry, Arc<SchemaVersion>>,
+    /// For each subject, the XOR of its versions' checksums.
+    checksums: HashMap<Arc<str>, u64>,
     /// `None` has the global ones.
     settings: HashMap<Option<String>, Settings>,
     counter: Option<IdCounter>,
@@ -138,6 +140,7 @@ impl RegistryState {
             Arc::<str>::from(version.subject.as_str()),
             Arc::new(version),
         );
+        *self.checksums.entry(subject.clone()).or_default() ^= version.checksum();
         for index in indexes {
             self.versions
                 .insert((index, subject.clone(), version.version), version.clone());
@@ -151,6 +154,7 @@ impl RegistryState {
         };
         let record = parse_object(&old.value)?;
         let indexes = index_keys(old.id, &record, &SchemaDefinition::from_json(&record)?);
+        let remaining = self.checksum(subject) ^ old.checksum();
         self.usage.bytes -= old.value.len();
         self.unreadable.remove(&(subject.to_owned(), version));
         self.usage.versions -= 1;
@@ -158,7 +162,12 @@ impl RegistryState {
             self.versions
                 .remove(&(index.clone(), subject.into(), version));
         }
-        self.usage.subjects -= usize::from(!self.has_subject(subject));
+        if self.has_subject(subject) {
+            self.checksums.insert(subject.into(), remaining);
+        } else {
+            self.checksums.remove(subject);
+            self.usage.subjects -= 1;
+        }
         Ok(indexes)
     }
 
@@ -212,6 +221,11 @@ impl RegistryState {
         let versions = self.scan_from(None, subject.unwrap_or_default(), 0);
         let versions = versions.take_while(|v| subject.is_none_or(|subject| v.subject == subject));
         versions.filter(|v| is_wanted(v)).cloned().collect()
+    }
+
+    /// The XOR of the checksums of the subject's versions, including soft-deleted ones.
+    pub fn checksum(&self, subject: &str) -> u64 {
+        self.checksums.get(subject).copied().unwrap_or(0)
     }
 
     /// A soft-deleted subject counts.

@@ -6,11 +6,26 @@ use crate::messages::{
     SettingsChange,
 };
 use crate::settings::{Compatibility, Settings};
+use crate::spellings::{Equality, Fingerprints, SpellingCache, SubjectListing};
 use bytes::Bytes;
 use logd_coordinator::Encoded;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::HashMap;
+
+#[derive(Clone, Copy, Default)]
+struct Search {
+    /// The schema whose other spelling is wanted.
+    id: i32,
+    with_deleted: bool,
+    /// A coordinator of 0.1.5 sends no checksum.
+    is_old_coordinator: bool,
+}
+
+/// Every third schema has the same other spelling.
+fn spelling(id: i32) -> Fingerprints {
+    vec![(Equality::Reprinted, (id % 3).to_string())]
+}
 
 /// A coordinator whose log is a list.
 #[derive(Default)]
@@ -92,6 +107,25 @@ impl Registry {
         .unwrap();
     }
 
+    /// Searches the subject `a` as a broker does. Returns the candidates, and how many versions were listed for them.
+    fn search(&mut self, cache: &SpellingCache, search: Search) -> (Vec<SchemaVersion>, usize) {
+        let (mut from, mut listed) = (cache.last_indexed("a"), 0);
+        loop {
+            let mut listing = SubjectListing::new("a", from.take());
+            let page = self
+                .call(Some("a"), Operation::Scan(listing.scan()))
+                .unwrap();
+            listed += page.versions.len();
+            listing.versions = page.versions;
+            listing.checksum = page.subject_checksum.filter(|_| !search.is_old_coordinator);
+            if let Some(found) =
+                cache.candidates(&listing, &spelling(search.id), search.with_deleted)
+            {
+                return (found, listed);
+            }
+        }
+    }
+
     fn reload(&mut self, log: Vec<Encoded>) {
         (self.state, self.log) = Default::default();
         self.append(log);
@@ -153,6 +187,39 @@ proptest! {
                         registry.append(pending_id_record(&registry.state, &registry.origin));
                         safe = registry.log.len();
                     }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_subjects_index_has_the_candidates_of_a_whole_listing(
+        steps in prop::collection::vec((0..9u8, 1..9i32, any::<[bool; 3]>()), 0..60)
+    ) {
+        let (mut registry, cache) = (Registry::default(), SpellingCache::default());
+        for (action, number, [with_deleted, is_old_coordinator, parses]) in steps {
+            match action {
+                0..4 => drop(registry.register("a", &number.to_string())),
+                4 | 5 => drop(registry.delete("a", Some(number), action == 5)),
+                6 => drop(registry.delete("a", None, with_deleted)),
+                7 => {
+                    // An import, which may fill a gap.
+                    let key = json!({"keytype": "SCHEMA", "subject": "a", "version": number, "magic": 1});
+                    registry.append_json(&key.to_string(), json!({"id": 100 + registry.log.len(), "schema": "x"}));
+                }
+                _ => {
+                    let kept = registry.log.len().saturating_sub(number as usize);
+                    registry.reload(registry.log[..kept].to_vec());
+                }
+            }
+            let all = registry.state.select(Some("a"), &|v| with_deleted || !v.is_deleted);
+            let mut expected = Vec::from_iter(all.iter().map(SchemaVersion::without_value));
+            cache.narrow(&mut expected, &spelling(number));
+            let (found, _) = registry.search(&cache, Search { id: number, with_deleted, is_old_coordinator });
+            prop_assert_eq!(&found, &expected);
+            if parses {
+                for version in &found {
+                    cache.insert(version, &spelling(version.id));
                 }
             }
         }
@@ -309,6 +376,18 @@ fn an_unreadable_value_counts_until_its_key_is_written_again() {
     assert_eq!(registry.state.corrupt_records().count(), 1);
     registry.append_json(OLD_KEY, Value::Null);
     assert_eq!(registry.state.corrupt_records().count(), 0);
+}
+
+#[test]
+fn a_search_lists_only_the_new_versions_of_a_growing_subject() {
+    let (mut registry, cache) = (Registry::default(), SpellingCache::default());
+    for number in 0..50 {
+        let new = registry.register("a", &number.to_string()).without_value();
+        let (found, listed) = registry.search(&cache, Search::default());
+        assert!(listed <= 2, "{listed}");
+        cache.insert(&new, &Fingerprints::new());
+        assert_eq!(found, [new]);
+    }
 }
 
 #[test]
