@@ -1,5 +1,5 @@
-//! What the broker's protocols share: listeners, TLS detection, limits and timeouts of connections, quotas, the HTTP server
-//! and the authorizer. Internal to `logd`.
+//! What the broker's protocols share: listeners, TLS detection, limits and timeouts of connections, quotas, request pools, the
+//! HTTP server and the authorizer. Internal to `logd`.
 
 pub mod authorizer;
 pub mod http;
@@ -12,6 +12,7 @@ mod handshake;
 mod limits;
 mod listener;
 mod quotas;
+mod request_pool;
 mod tls_mismatch;
 mod unread_responses;
 
@@ -28,5 +29,6 @@ pub use listener::{
 };
 pub use logd_base::login::{log_closed, log_rejected};
 pub use quotas::{ProtocolQuotas, QuotaMeters};
+pub use request_pool::{RequestPanicked, RequestPool, RequestQueue};
 pub use tls_mismatch::{record_tls_client, tls_client};
 pub use unread_responses::ReadProgress;
