@@ -12,12 +12,14 @@ use crate::config::topic::{ConfigEntry, Kind, Layer, Source};
 use crate::consumer_groups::HighWatermarkSource;
 use crate::lag::HighWatermarkCollector;
 use logd_kafka::api::{
-    AbandonedRequests, BatchWorkers, FetchSessions, HighWatermarkLookup, LocalBrokerInfo, Services,
+    AbandonedRequests, BatchWorkers, FetchSessions, HighWatermarkLookup, LocalBrokerInfo,
+    RequestScheduler, Services,
 };
 use logd_kafka::server::KafkaListener;
 use logd_network::{Listener, QuotaMeters};
 use logd_service::{Bound, BoundListener, ServiceError};
 use std::sync::Arc;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -70,6 +72,7 @@ pub(super) fn services(
         coordinators: coordinators.runtime.clone(),
         fetch_sessions,
         batch_workers: BatchWorkers::new(processors),
+        scheduler: RequestScheduler::new(Handle::current().metrics().num_workers()),
         authorizer: member.authorizer.clone(),
         throttles: QuotaMeters::default(),
         settings: member.settings.clone(),

@@ -8,7 +8,7 @@ use logd_replication::partition::RetryBehavior;
 const OLD_PRODUCE_VERSION: i16 = 7;
 
 /// What a connection's last ApiVersions request reveals. The default is a connection without one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct ClientQuirks {
     /// After most errors the client retries only with new metadata, which it fetches at most every 5 s.
     pub retries_only_with_new_metadata: bool,

@@ -1,4 +1,4 @@
-//! Declares each Kafka API once: its pipelining, metadata catch-up, auditing and handler.
+//! Declares each Kafka API once: its pipelining, cost, metadata catch-up, auditing and handler.
 //!
 //! No column has a default, and a served API without a row does not compile.
 
@@ -6,6 +6,7 @@ use super::audit::{self, AuditPolicy};
 use super::groups::{
     consumer_describe, consumer_heartbeat, denied, membership, offsets, overview, removal,
 };
+use super::scheduling::{Cost, Scheduling, schedule};
 use super::{
     Handler, HandlerFuture, HandlerOutcome, RequestContext, RequestTimer, Services, acls, cluster,
     configs, delete_records, elect, features, fetch, find_coordinator, leader_epoch, list_offsets,
@@ -13,6 +14,7 @@ use super::{
     reassign, share, topic_partitions, topics, transactions, unregister, users, versions,
 };
 use MetadataPolicy::{CatchUp, Local};
+use bytes::Bytes;
 use logd_base::access::Kind::{self, Cluster, Group, Topic};
 use logd_base::access::Operation::{self, Alter, AlterConfigs, Create, Delete};
 use logd_proto::api::served::{ApiKey, Request, Response};
@@ -23,6 +25,7 @@ use std::time::Duration;
 
 struct ApiPolicy {
     pipelining: Pipelining,
+    cost: Cost,
     metadata: MetadataPolicy,
     audit: AuditPolicy,
 }
@@ -52,18 +55,19 @@ impl ApiPolicy {
     }
 }
 
-/// A row is `key: Pipelining, MetadataPolicy, AuditPolicy => handler;`. Whatever the handler's expression awaits is done
+/// A row is `key: Pipelining, Cost, MetadataPolicy, AuditPolicy => handler;`. Whatever the handler's expression awaits is done
 /// before the connection's next request starts, so appends and group events are queued in order.
 macro_rules! api_table {
     (
         services: $services:ident, context: $context:ident, request: $request:ident;
-        $($api:ident: $pipelining:ident, $metadata:expr, $audit:ident $(($describe:path))? => $handler:expr;)+
+        $($api:ident: $pipelining:ident, $cost:ident, $metadata:expr, $audit:ident $(($describe:path))? => $handler:expr;)+
     ) => {
         const fn policy(api: ApiKey) -> Option<&'static ApiPolicy> {
             match api {
                 $(ApiKey::$api => {
                     const POLICY: &ApiPolicy = &ApiPolicy {
                         pipelining: Pipelining::$pipelining,
+                        cost: Cost::$cost,
                         metadata: $metadata,
                         audit: AuditPolicy::$audit $((|request, response| match (request, response) {
                             (Request::$api(request), Response::$api(response)) => $describe(request, response),
@@ -90,88 +94,88 @@ api_table! {
     services: s, context: c, request: r;
 
     // Records
-    Produce: Pipelined, Local, Unaudited => produce::handle(s, c, r).await;
-    Fetch: Pipelined, Local, Unaudited => defer(fetch::handle(s, c, r));
-    ListOffsets: Serial, Local, Unaudited => defer(list_offsets::handle(s, c, r));
-    OffsetForLeaderEpoch: Serial, Local, Unaudited => defer(leader_epoch::handle(s, c, r));
-    DescribeProducers: Serial, Local, Unaudited => defer(producers::describe(s, c, r));
-    DeleteRecords: Serial, Local, FromResponse(audit::deleted_records) => defer(delete_records::delete(s, c, r));
+    Produce: Pipelined, Inline, Local, Unaudited => produce::handle(s, c, r).await;
+    Fetch: Pipelined, Inline, Local, Unaudited => defer(fetch::handle(s, c, r));
+    ListOffsets: Serial, Variable, Local, Unaudited => defer(list_offsets::handle(s, c, r));
+    OffsetForLeaderEpoch: Serial, Variable, Local, Unaudited => defer(leader_epoch::handle(s, c, r));
+    DescribeProducers: Serial, Read, Local, Unaudited => defer(producers::describe(s, c, r));
+    DeleteRecords: Serial, Inline, Local, FromResponse(audit::deleted_records) => defer(delete_records::delete(s, c, r));
 
     // Topics
-    Metadata: Serial, Local, Unaudited => defer(metadata::handle(s, c, r));
-    DescribeTopicPartitions: Serial, Local, Unaudited => defer(topic_partitions::describe(s, c, r));
-    CreateTopics: Serial, CatchUp(Create, &[Cluster, Topic]), Unaudited => defer(topics::create(s, c, r));
-    DeleteTopics: Serial, CatchUp(Delete, &[Cluster, Topic]), InHandler => defer(topics::delete(s, c, r));
-    CreatePartitions: Serial, CatchUp(Alter, &[Topic]), Unaudited => defer(partitions::create(s, c, r));
-    ElectLeaders: Serial, CatchUp(Alter, &[Cluster]), Unaudited => defer(elect::elect(s, c, r));
-    AlterPartitionReassignments: Serial, CatchUp(Alter, &[Cluster]), FromResponse(audit::reassignments)
+    Metadata: Serial, Variable, Local, Unaudited => defer(metadata::handle(s, c, r));
+    DescribeTopicPartitions: Serial, Read, Local, Unaudited => defer(topic_partitions::describe(s, c, r));
+    CreateTopics: Serial, Change, CatchUp(Create, &[Cluster, Topic]), Unaudited => defer(topics::create(s, c, r));
+    DeleteTopics: Serial, Change, CatchUp(Delete, &[Cluster, Topic]), InHandler => defer(topics::delete(s, c, r));
+    CreatePartitions: Serial, Change, CatchUp(Alter, &[Topic]), Unaudited => defer(partitions::create(s, c, r));
+    ElectLeaders: Serial, Change, CatchUp(Alter, &[Cluster]), Unaudited => defer(elect::elect(s, c, r));
+    AlterPartitionReassignments: Serial, Change, CatchUp(Alter, &[Cluster]), FromResponse(audit::reassignments)
         => defer(reassign::alter(s, c, r));
-    ListPartitionReassignments: Serial, Local, Unaudited => ready(reassign::list(&s, &c, r));
+    ListPartitionReassignments: Serial, Read, Local, Unaudited => ready(reassign::list(&s, &c, r));
 
     // Consumer groups. Boxing keeps their futures out of the one that every request uses.
-    FindCoordinator: Serial, Local, Unaudited => defer(find_coordinator::handle(s, c, r));
-    JoinGroup: Pipelined, Local, Unaudited => defer(Box::pin(membership::join(&s.groups, &c, r, s.stop())).await);
-    SyncGroup: Pipelined, Local, Unaudited => defer(Box::pin(membership::sync(&s.groups, &c, r, s.stop())).await);
-    Heartbeat: Pipelined, Local, Unaudited => defer(Box::pin(membership::heartbeat(&s.groups, r)).await);
-    LeaveGroup: Pipelined, Local, Unaudited => defer(Box::pin(membership::leave(&s.groups, &c, r)).await);
-    OffsetCommit: Serial, Local, Unaudited => defer(Box::pin(offsets::commit(&s, &c, r)).await);
-    OffsetFetch: Serial, Local, Unaudited => defer(Box::pin(offsets::fetch(&s, &c, r)).await);
-    DescribeGroups: Serial, Local, Unaudited => defer(Box::pin(overview::describe(&s, &c, r)).await);
-    ListGroups: Serial, Local, Unaudited => defer(overview::list(s, c, r));
-    ConsumerGroupHeartbeat: Serial, Local, Unaudited => defer(consumer_heartbeat::heartbeat(s, c, r));
-    ConsumerGroupDescribe: Serial, Local, Unaudited => defer(consumer_describe::describe(s, c, r));
-    DeleteGroups: Serial, Local, FromResponse(audit::deleted_groups)
+    FindCoordinator: Serial, Variable, Local, Unaudited => defer(find_coordinator::handle(s, c, r));
+    JoinGroup: Pipelined, Inline, Local, Unaudited => defer(Box::pin(membership::join(&s.groups, &c, r, s.stop())).await);
+    SyncGroup: Pipelined, Inline, Local, Unaudited => defer(Box::pin(membership::sync(&s.groups, &c, r, s.stop())).await);
+    Heartbeat: Pipelined, Inline, Local, Unaudited => defer(Box::pin(membership::heartbeat(&s.groups, r)).await);
+    LeaveGroup: Pipelined, Inline, Local, Unaudited => defer(Box::pin(membership::leave(&s.groups, &c, r)).await);
+    OffsetCommit: Serial, Inline, Local, Unaudited => defer(Box::pin(offsets::commit(&s, &c, r)).await);
+    OffsetFetch: Serial, Variable, Local, Unaudited => defer(Box::pin(offsets::fetch(&s, &c, r)).await);
+    DescribeGroups: Serial, Read, Local, Unaudited => defer(Box::pin(overview::describe(&s, &c, r)).await);
+    ListGroups: Serial, Read, Local, Unaudited => defer(overview::list(s, c, r));
+    ConsumerGroupHeartbeat: Serial, Inline, Local, Unaudited => defer(consumer_heartbeat::heartbeat(s, c, r));
+    ConsumerGroupDescribe: Serial, Read, Local, Unaudited => defer(consumer_describe::describe(s, c, r));
+    DeleteGroups: Serial, Inline, Local, FromResponse(audit::deleted_groups)
         => defer(Box::pin(removal::delete_groups(&s, &c, r)).await);
-    OffsetDelete: Serial, Local, FromResponse(audit::deleted_offsets)
+    OffsetDelete: Serial, Inline, Local, FromResponse(audit::deleted_offsets)
         => defer(Box::pin(removal::delete_offsets(&s, &c, r)).await);
 
     // Share groups
-    ShareGroupHeartbeat: Serial, Local, Unaudited => defer(share::heartbeat(s, c, r));
-    ShareGroupDescribe: Serial, Local, Unaudited => defer(share::describe(s, c, r));
-    ShareFetch: Serial, Local, Unaudited => Box::pin(share::fetch(s, c, r));
-    ShareAcknowledge: Serial, Local, Unaudited => defer(share::acknowledge(s, c, r));
-    DescribeShareGroupOffsets: Serial, Local, Unaudited => defer(share::describe_offsets(s, c, r));
-    AlterShareGroupOffsets: Serial, Local, InHandler => defer(share::alter_offsets(s, c, r));
-    DeleteShareGroupOffsets: Serial, Local, InHandler => defer(share::delete_offsets(s, c, r));
+    ShareGroupHeartbeat: Serial, Inline, Local, Unaudited => defer(share::heartbeat(s, c, r));
+    ShareGroupDescribe: Serial, Read, Local, Unaudited => defer(share::describe(s, c, r));
+    ShareFetch: Serial, Inline, Local, Unaudited => Box::pin(share::fetch(s, c, r));
+    ShareAcknowledge: Serial, Inline, Local, Unaudited => defer(share::acknowledge(s, c, r));
+    DescribeShareGroupOffsets: Serial, Read, Local, Unaudited => defer(share::describe_offsets(s, c, r));
+    AlterShareGroupOffsets: Serial, Inline, Local, InHandler => defer(share::alter_offsets(s, c, r));
+    DeleteShareGroupOffsets: Serial, Inline, Local, InHandler => defer(share::delete_offsets(s, c, r));
 
     // Transactions
-    InitProducerId: Serial, Local, Unaudited => defer(producer_id::handle(s, c, r));
-    AddPartitionsToTxn: Serial, Local, Unaudited => defer(transactions::add_partitions(s, c, r));
-    AddOffsetsToTxn: Serial, Local, Unaudited => defer(transactions::add_offsets(s, c, r));
-    TxnOffsetCommit: Serial, Local, Unaudited => defer(transactions::commit_offsets(s, c, r));
-    EndTxn: Serial, Local, Unaudited => defer(transactions::end(s, c, r));
-    DescribeTransactions: Serial, Local, Unaudited => defer(transactions::describe(s, c, r));
-    ListTransactions: Serial, Local, Unaudited => defer(transactions::list(s, c, r));
-    WriteTxnMarkers: Serial, Local, FromResponse(audit::ended_transactions)
+    InitProducerId: Serial, Inline, Local, Unaudited => defer(producer_id::handle(s, c, r));
+    AddPartitionsToTxn: Serial, Inline, Local, Unaudited => defer(transactions::add_partitions(s, c, r));
+    AddOffsetsToTxn: Serial, Inline, Local, Unaudited => defer(transactions::add_offsets(s, c, r));
+    TxnOffsetCommit: Serial, Inline, Local, Unaudited => defer(transactions::commit_offsets(s, c, r));
+    EndTxn: Serial, Inline, Local, Unaudited => defer(transactions::end(s, c, r));
+    DescribeTransactions: Serial, Read, Local, Unaudited => defer(transactions::describe(s, c, r));
+    ListTransactions: Serial, Read, Local, Unaudited => defer(transactions::list(s, c, r));
+    WriteTxnMarkers: Serial, Inline, Local, FromResponse(audit::ended_transactions)
         => defer(transactions::write_markers(s, c, r));
 
     // Brokers and configuration
-    ApiVersions: Serial, Local, Unaudited => ready(api_versions(&s, &c, &r));
-    DescribeCluster: Serial, Local, Unaudited => ready(cluster::describe(&s, &c, &r));
-    DescribeQuorum: Serial, Local, Unaudited => defer(quorum::describe(s, c, r));
-    DescribeLogDirs: Serial, Local, Unaudited => ready(log_dirs::describe(&s, &c, r));
-    AlterReplicaLogDirs: Serial, Local, Unaudited => ready(log_dirs::alter(&s, &c, &r));
-    UnregisterBroker: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(unregister::unregister(s, c, r));
-    UpdateFeatures: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(features::update(s, c, r));
-    ListConfigResources: Serial, Local, Unaudited => ready(configs::list(&s, &c, &r));
-    DescribeConfigs: Serial, Local, Unaudited => ready(configs::describe(&s, &c, &r));
-    AlterConfigs: Serial, CatchUp(AlterConfigs, &[Cluster, Topic, Group]), InHandler
+    ApiVersions: Serial, Inline, Local, Unaudited => ready(api_versions(&s, &c, &r));
+    DescribeCluster: Serial, Inline, Local, Unaudited => ready(cluster::describe(&s, &c, &r));
+    DescribeQuorum: Serial, Inline, Local, Unaudited => defer(quorum::describe(s, c, r));
+    DescribeLogDirs: Serial, Read, Local, Unaudited => ready(log_dirs::describe(&s, &c, r));
+    AlterReplicaLogDirs: Serial, Inline, Local, Unaudited => ready(log_dirs::alter(&s, &c, &r));
+    UnregisterBroker: Serial, Change, CatchUp(Alter, &[Cluster]), InHandler => defer(unregister::unregister(s, c, r));
+    UpdateFeatures: Serial, Change, CatchUp(Alter, &[Cluster]), InHandler => defer(features::update(s, c, r));
+    ListConfigResources: Serial, Read, Local, Unaudited => ready(configs::list(&s, &c, &r));
+    DescribeConfigs: Serial, Read, Local, Unaudited => ready(configs::describe(&s, &c, &r));
+    AlterConfigs: Serial, Change, CatchUp(AlterConfigs, &[Cluster, Topic, Group]), InHandler
         => defer(configs::replace(s, c, r));
-    IncrementalAlterConfigs: Serial, CatchUp(AlterConfigs, &[Cluster, Topic, Group]), InHandler
+    IncrementalAlterConfigs: Serial, Change, CatchUp(AlterConfigs, &[Cluster, Topic, Group]), InHandler
         => defer(configs::incremental(s, c, r));
 
     // Access control
-    DescribeAcls: Serial, Local, Unaudited => ready(acls::describe(&s, &c, r));
-    CreateAcls: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(acls::create(s, c, r));
-    DeleteAcls: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(acls::delete(s, c, r));
-    DescribeClientQuotas: Serial, Local, Unaudited => ready(quotas::describe(&s, &c, &r));
-    AlterClientQuotas: Serial, CatchUp(AlterConfigs, &[Cluster]), InHandler => defer(quotas::alter(s, c, r));
-    DescribeUserScramCredentials: Serial, Local, Unaudited => ready(users::describe(&s, &c, &r));
-    AlterUserScramCredentials: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(users::alter(s, c, r));
+    DescribeAcls: Serial, Read, Local, Unaudited => ready(acls::describe(&s, &c, r));
+    CreateAcls: Serial, Change, CatchUp(Alter, &[Cluster]), InHandler => defer(acls::create(s, c, r));
+    DeleteAcls: Serial, Change, CatchUp(Alter, &[Cluster]), InHandler => defer(acls::delete(s, c, r));
+    DescribeClientQuotas: Serial, Read, Local, Unaudited => ready(quotas::describe(&s, &c, &r));
+    AlterClientQuotas: Serial, Change, CatchUp(AlterConfigs, &[Cluster]), InHandler => defer(quotas::alter(s, c, r));
+    DescribeUserScramCredentials: Serial, Read, Local, Unaudited => ready(users::describe(&s, &c, &r));
+    AlterUserScramCredentials: Serial, Change, CatchUp(Alter, &[Cluster]), InHandler => defer(users::alter(s, c, r));
 
     // The connection's authenticator handles these before dispatch.
-    SaslHandshake: Serial, Local, Unaudited => close();
-    SaslAuthenticate: Serial, Local, Unaudited => close();
+    SaslHandshake: Serial, Inline, Local, Unaudited => close();
+    SaslAuthenticate: Serial, Inline, Local, Unaudited => close();
 }
 
 // `ApiKey` is non-exhaustive, so a `match` cannot check this.
@@ -212,6 +216,11 @@ fn api_versions(
 pub struct Api(pub Arc<Services>);
 
 impl Handler for Api {
+    fn scheduling(&self, context: &RequestContext, body: &Bytes, has_quota: bool) -> Scheduling {
+        let cost = policy(context.api).map_or(Cost::Inline, |policy| policy.cost);
+        schedule(&self.0, cost, context, body, has_quota)
+    }
+
     fn has_produce_quota(&self, context: &RequestContext) -> bool {
         self.0.has_produce_quota(context)
     }
@@ -303,6 +312,22 @@ mod tests {
             served(|api, _| is_pipelined(api)),
             "Fetch Heartbeat JoinGroup LeaveGroup Produce SyncGroup"
         );
+    }
+
+    #[test]
+    fn every_listing_takes_turns_unless_it_grows_only_with_the_brokers() {
+        let inline = served(|api, policy| {
+            let mut listings = ["Describe", "List", "Metadata"].into_iter();
+            policy.cost == Cost::Inline && listings.any(|word| api.name().contains(word))
+        });
+        assert_eq!(inline, "DescribeCluster DescribeQuorum");
+    }
+
+    /// A connection may stop polling a pipelined request, which would keep its thread from all others.
+    #[test]
+    fn no_pipelined_request_takes_turns() {
+        let queued = served(|api, policy| is_pipelined(api) && policy.cost != Cost::Inline);
+        assert_eq!(queued, "");
     }
 
     #[test]

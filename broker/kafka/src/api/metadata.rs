@@ -42,10 +42,7 @@ pub async fn handle(
     context: RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    let all = match &request.topics {
-        None => true,
-        Some(topics) => topics.is_empty() && context.version < NULL_MEANS_ALL,
-    };
+    let all = asks_for_all(&request, context.version);
     let requested = LazyLock::new(|| requested_topic_ids(&services, &context, &request));
     let cluster = &services.cluster;
     let initial = cluster.view();
@@ -57,7 +54,7 @@ pub async fn handle(
         false => new_topics(
             &services,
             &context,
-            named_topics(&initial, &context, &request),
+            named_topics(&initial, context.version, &request),
         ),
     };
     // Wait concurrently, so that the two waits do not add up.
@@ -144,19 +141,37 @@ pub async fn handle(
     })
 }
 
+fn asks_for_all(request: &MetadataRequest, version: i16) -> bool {
+    match &request.topics {
+        None => true,
+        Some(topics) => topics.is_empty() && version < NULL_MEANS_ALL,
+    }
+}
+
+/// The number of topics that a request names, plus their partitions. `None` if it asks for all topics.
+pub(super) fn named_size(
+    view: &ClusterState,
+    version: i16,
+    request: &MetadataRequest,
+) -> Option<usize> {
+    if asks_for_all(request, version) {
+        return None;
+    }
+    let partitions = named_topics(view, version, request).map(|topic| topic.partitions.len());
+    Some(request.topics.as_ref().map_or(0, Vec::len) + partitions.sum::<usize>())
+}
+
 fn named_topics<'a>(
     view: &'a ClusterState,
-    context: &RequestContext,
+    version: i16,
     request: &MetadataRequest,
 ) -> impl Iterator<Item = &'a Arc<Topic>> {
     let topics = request.topics.iter().flatten();
-    topics.filter_map(
-        |topic| match RequestedTopic::parse(topic, context.version) {
-            RequestedTopic::Id(id) => view.topic_by_id(&id),
-            RequestedTopic::Name(name) => view.topic(&name),
-            RequestedTopic::Invalid(..) => None,
-        },
-    )
+    topics.filter_map(move |topic| match RequestedTopic::parse(topic, version) {
+        RequestedTopic::Id(id) => view.topic_by_id(&id),
+        RequestedTopic::Name(name) => view.topic(&name),
+        RequestedTopic::Invalid(..) => None,
+    })
 }
 
 /// Those of `topics` that lack a first leader, and that the client may describe.
@@ -178,7 +193,7 @@ fn requested_topic_ids(
     request: &MetadataRequest,
 ) -> Vec<Uuid> {
     let view = services.cluster.view();
-    let topics = named_topics(&view, context, request);
+    let topics = named_topics(&view, context.version, request);
     let permitted =
         topics.filter(|t| services.may_see(context, Operation::Describe, Resource::topic(&t.name)));
     let ids: BTreeSet<Uuid> = permitted.map(|topic| topic.id).collect_btree();

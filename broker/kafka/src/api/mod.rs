@@ -37,8 +37,10 @@ mod quorum;
 mod quotas;
 mod reassign;
 mod request_time;
+mod scheduling;
 mod service_ports;
 mod share;
+mod shared_responses;
 mod throttle;
 mod topic_partitions;
 mod topic_resolver;
@@ -56,6 +58,8 @@ pub use dispatch::Api;
 pub(crate) use dispatch::is_pipelined;
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
 pub use request_time::RequestTimer;
+pub use scheduling::{RequestScheduler, Scheduling};
+pub use shared_responses::{SharedResponse, SharedResponses};
 
 use bytes::Bytes;
 use logd_base::access::Principal;
@@ -121,6 +125,12 @@ pub trait Handler: Send + Sync + 'static {
         request: Request,
     ) -> impl Future<Output = HandlerFuture> + Send;
 
+    /// Where a request runs. `body` is not decoded yet, and `has_quota` is about request time. A pipelined request must be
+    /// [`Scheduling::Inline`].
+    fn scheduling(&self, _context: &RequestContext, _body: &Bytes, _has_quota: bool) -> Scheduling {
+        Scheduling::Inline
+    }
+
     /// Whether a produce quota applies to the client.
     fn has_produce_quota(&self, _context: &RequestContext) -> bool {
         false
@@ -174,6 +184,7 @@ pub struct Services {
     pub coordinators: Arc<logd_coordinator::Runtime>,
     pub fetch_sessions: FetchSessions,
     pub batch_workers: BatchWorkers,
+    pub scheduler: RequestScheduler,
     pub abandoned_requests: AbandonedRequests,
     pub authorizer: Arc<Authorizer>,
     pub throttles: QuotaMeters,

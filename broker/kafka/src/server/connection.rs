@@ -1,8 +1,9 @@
 //! One client connection: reads frames, dispatches the requests in order, and writes the responses
 //! in order.
 //!
-//! Everything runs on the connection's own task, so writing a response needs no task switch. The
-//! [`Authenticator`] handles requests until the client has logged in. These resources are bounded:
+//! Requests run on the connection's own task, so writing a response needs no task switch. Those whose cost grows
+//! with the cluster run in a request pool instead ([`Scheduling`]).
+//! The [`Authenticator`] handles requests until the client has logged in. These resources are bounded:
 //! - The number of requests in flight, which also bounds the memory of small frames.
 //! - The bytes of large frames while they arrive and are handled, by the broker's memory budget.
 //! - The bytes that wait to be written. Reading pauses at the limit, and `limits.unread_bytes`
@@ -12,17 +13,21 @@
 use super::outbox::Outbox;
 use super::pipeline::{Pipeline, PipelineDepth, kind};
 use super::proxy;
-use crate::api::{ClientQuirks, Handler, HandlerOutcome, RequestContext};
+use crate::api::{
+    ClientQuirks, Handler, HandlerFuture, HandlerOutcome, RequestContext, RequestTimer, Scheduling,
+    SharedResponse,
+};
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesOrdered, SelectAll, StreamExt, select_all, unfold};
 use logd_base::login::{AuthError, Authenticator, Disposition};
 use logd_base::metrics;
 use logd_base::wakeups::WakerProxy;
 use logd_network::{
     ClientRegistration, ConnectionDeadlines, ConnectionLimits, FrameReader, IoState,
-    ListenerSettings, MemoryPermit, ReadProgress, SharedLimits, TimeoutKind, log_closed,
-    log_rejected, record_tls_client,
+    ListenerSettings, MemoryPermit, ReadProgress, RequestPanicked, RequestQueue, SharedLimits,
+    TimeoutKind, log_closed, log_rejected, record_tls_client,
 };
 use logd_proto::api::served::{
     ApiKey, HeaderError, Request, RequestHeader, Response, split_request, unsupported_api_versions,
@@ -80,6 +85,8 @@ enum CloseReason {
     #[error("a request of a kind that gets no answer failed")]
     ClosedByHandler,
     #[error(transparent)]
+    Panicked(#[from] RequestPanicked),
+    #[error(transparent)]
     Login(#[from] AuthError),
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -126,6 +133,7 @@ impl CloseReason {
             | Self::Stopping
             | Self::Encode(_)
             | Self::ClosedByHandler
+            | Self::Panicked(_)
             | Self::Io(_) => {
                 return None;
             }
@@ -437,8 +445,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             request_bytes,
             quirks: self.quirks,
         };
-        let mut timer = handler.request_timer(&context);
-        let request = timer.measure(|| Request::decode(api, version, body))?;
+        let handler = Arc::clone(handler);
+        let mut responder = Responder {
+            api,
+            version,
+            correlation_id,
+            timer: handler.request_timer(&context),
+            memory,
+            // A fetch measures its own time: it may have been parked for most of it.
+            started: (!matches!(api, ApiKey::Fetch | ApiKey::ShareFetch)).then(Instant::now),
+        };
+        let has_quota = responder.timer.has_quota();
+        let queue = match handler.scheduling(&context, &body, has_quota) {
+            Scheduling::Inline => None,
+            Scheduling::Change(queue) => Some(queue),
+            Scheduling::Read(queue) => {
+                return Ok(run_in_pool(queue, responder.handle(handler, context, body)));
+            }
+            Scheduling::Shared(queue, shared) => {
+                return Ok(responder.share(handler, context, body, queue, shared));
+            }
+        };
+        let request = responder.decode(body)?;
         if let Request::ApiVersions(request) = &request {
             self.quirks = ClientQuirks::of(
                 version,
@@ -447,47 +475,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             );
         }
         if api == ApiKey::Produce {
-            self.has_produce_quota = timer.has_quota() || handler.has_produce_quota(&context);
+            self.has_produce_quota = has_quota || handler.has_produce_quota(&context);
         }
-        let started = Instant::now();
-        let handler = Arc::clone(handler);
         let starting = pin!(handler.handle(context, request));
-        let mut outcome = self.respond_during(timer.measure_polls(starting)).await?;
-        Ok(Box::pin(async move {
-            let outcome = timer.measure_polls(outcome.as_mut()).await;
-            if !matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) {
-                // A fetch measures its own time: it may have been parked for most of it.
-                metrics::request_answered(api, started.elapsed());
-            }
-            drop(memory);
-            let (mut response, records) = match outcome {
-                HandlerOutcome::Respond(response) => (response, Vec::new()),
-                HandlerOutcome::ShareFetch(response, records) => (response.into(), records),
-                // As in Kafka, the time of a request without a response is not charged.
-                HandlerOutcome::NoResponse(muted) => {
-                    return Ok(EncodedResponse {
-                        completed_at: None,
-                        muted,
-                        chunks: Vec::new(),
-                    });
-                }
-                HandlerOutcome::Close => return Err(CloseReason::ClosedByHandler),
-            };
-            let completed_at = (api == ApiKey::Produce).then(Instant::now);
-            let muted = timer.throttle(&mut response, version);
-            let encoded = timer.measure(|| match response {
-                Response::ShareFetch(response) => {
-                    share_fetch::encode_response(&response, records, version, correlation_id)
-                }
-                other => other.encode(version, correlation_id),
-            })?;
-            timer.finish();
-            Ok(EncodedResponse {
-                chunks: encoded.into_chunks(),
-                muted,
-                completed_at,
-            })
-        }))
+        let starting = responder.timer.measure_polls(starting);
+        let outcome = self.respond_during(starting).await?;
+        let response = responder.respond(outcome);
+        Ok(match queue {
+            Some(queue) => run_in_pool(queue, response),
+            None => response,
+        })
     }
 
     /// Writes earlier responses while a request waits to be queued, for example for a saturated disk.
@@ -635,6 +632,122 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         };
         let _ = timeout(CLOSE_TIMEOUT, closed_by_client).await;
     }
+}
+
+/// A request from its dispatch until its response is encoded.
+struct Responder {
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    timer: RequestTimer,
+    memory: MemoryPermit,
+    /// `None` if the request's duration is recorded elsewhere.
+    started: Option<Instant>,
+}
+
+impl Responder {
+    fn decode(&mut self, body: Bytes) -> Result<Request, CloseReason> {
+        let (api, version) = (self.api, self.version);
+        let request = self.timer.measure(|| Request::decode(api, version, body))?;
+        Ok(request)
+    }
+
+    /// Awaits the outcome of a handler that has started, and encodes it.
+    fn respond(self, mut outcome: HandlerFuture) -> ResponseFuture {
+        let Self {
+            api,
+            version,
+            correlation_id,
+            mut timer,
+            memory,
+            started,
+        } = self;
+        Box::pin(async move {
+            let outcome = timer.measure_polls(outcome.as_mut()).await;
+            if let Some(started) = started {
+                metrics::request_answered(api, started.elapsed());
+            }
+            drop(memory);
+            let (mut response, records) = match outcome {
+                HandlerOutcome::Respond(response) => (response, Vec::new()),
+                HandlerOutcome::ShareFetch(response, records) => (response.into(), records),
+                // As in Kafka, the time of a request without a response is not charged.
+                HandlerOutcome::NoResponse(muted) => {
+                    return Ok(EncodedResponse {
+                        completed_at: None,
+                        muted,
+                        chunks: Vec::new(),
+                    });
+                }
+                HandlerOutcome::Close => return Err(CloseReason::ClosedByHandler),
+            };
+            let completed_at = (api == ApiKey::Produce).then(Instant::now);
+            let muted = timer.throttle(&mut response, version);
+            let encoded = timer.measure(|| match response {
+                Response::ShareFetch(response) => {
+                    share_fetch::encode_response(&response, records, version, correlation_id)
+                }
+                other => other.encode(version, correlation_id),
+            })?;
+            timer.finish();
+            Ok(EncodedResponse {
+                chunks: encoded.into_chunks(),
+                muted,
+                completed_at,
+            })
+        })
+    }
+
+    /// All of a request's work, from its decoding on. None of it is done before the result is polled.
+    fn handle<H: Handler>(
+        mut self,
+        handler: Arc<H>,
+        context: RequestContext,
+        body: Bytes,
+    ) -> ResponseFuture {
+        Box::pin(async move {
+            let request = self.decode(body)?;
+            let outcome: HandlerFuture = Box::pin(async move {
+                let started = handler.handle(context, request).await;
+                started.await
+            });
+            self.respond(outcome).await
+        })
+    }
+
+    /// Handles the request in the pool, unless an identical one is handled first.
+    fn share<H: Handler>(
+        mut self,
+        handler: Arc<H>,
+        context: RequestContext,
+        body: Bytes,
+        queue: RequestQueue,
+        shared: SharedResponse,
+    ) -> ResponseFuture {
+        let (api, correlation_id, started) = (self.api, self.correlation_id, self.started.take());
+        let response = self.handle(handler, context, body);
+        let work: BoxFuture<'static, Result<Bytes, CloseReason>> = Box::pin(async move {
+            let chunks = response.await?.chunks;
+            Ok(Bytes::from(chunks.concat()))
+        });
+        Box::pin(async move {
+            let frame = shared.get_or_compute(queue, work).await?;
+            if let Some(started) = started {
+                metrics::request_answered(api, started.elapsed());
+            }
+            let own_id = Bytes::copy_from_slice(&correlation_id.to_be_bytes());
+            let rest = frame.slice(SIZE_BYTES + own_id.len()..);
+            Ok(EncodedResponse {
+                chunks: vec![frame.slice(..SIZE_BYTES), own_id, rest],
+                muted: Duration::ZERO,
+                completed_at: None,
+            })
+        })
+    }
+}
+
+fn run_in_pool(queue: RequestQueue, response: ResponseFuture) -> ResponseFuture {
+    Box::pin(async move { queue.run(response).await? })
 }
 
 fn changes_of<T: Send + Sync + 'static>(channel: &watch::Receiver<T>) -> BoxStream<'static, ()> {

@@ -1,7 +1,8 @@
 //! Serves Kafka connections that have no socket, for clients that the broker has already authenticated.
 
 use super::connection::Connection;
-use crate::api::{Api, Handler, HandlerFuture, HandlerOutcome, RequestContext};
+use crate::api::{Api, Handler, HandlerFuture, HandlerOutcome, RequestContext, Scheduling};
+use bytes::Bytes;
 use logd_base::access::Principal;
 use logd_base::config::start::ListenerSecurity;
 use logd_base::login::{Admission, Authenticator};
@@ -76,16 +77,29 @@ impl InternalListener {
 #[derive(Debug)]
 struct InternalApi(Api);
 
-impl Handler for InternalApi {
-    async fn handle(&self, context: RequestContext, request: Request) -> HandlerFuture {
+impl InternalApi {
+    fn refuses(&self, context: &RequestContext) -> bool {
         let services = &self.0.0;
-        if services.cluster.freshness.is_stale()
+        services.cluster.freshness.is_stale()
             || (context.principal.is_anonymous()
                 && services.settings.snapshot().config.is_secured())
-        {
+    }
+}
+
+impl Handler for InternalApi {
+    async fn handle(&self, context: RequestContext, request: Request) -> HandlerFuture {
+        if self.refuses(&context) {
             return Box::pin(std::future::ready(HandlerOutcome::Close));
         }
         self.0.handle(context, request).await
+    }
+
+    fn scheduling(&self, context: &RequestContext, body: &Bytes, has_quota: bool) -> Scheduling {
+        match self.0.scheduling(context, body, has_quota) {
+            // A request that gets another one's response never reaches `handle`.
+            Scheduling::Shared(..) if self.refuses(context) => Scheduling::Inline,
+            scheduling => scheduling,
+        }
     }
 
     fn has_produce_quota(&self, context: &RequestContext) -> bool {

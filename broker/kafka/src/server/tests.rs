@@ -1,11 +1,17 @@
 //! Tests of connections over an in-memory pipe, with a handler whose responses the test releases.
 
 use super::connection::Connection;
-use crate::api::{Handler, HandlerFuture, HandlerOutcome, RequestContext};
+use crate::api::{
+    Handler, HandlerFuture, HandlerOutcome, RequestContext, Scheduling, SharedResponses,
+};
+use bytes::Bytes;
+use futures_util::FutureExt;
 use logd_base::access::CertificateRules;
 use logd_base::config::start::ListenerSecurity;
 use logd_base::login::{Admission, Authenticator, LoginService};
-use logd_network::{ConnectionLimits, ConnectionTimeouts, SharedLimits, UNCOUNTED_FRAME_BYTES};
+use logd_network::{
+    ConnectionLimits, ConnectionTimeouts, RequestPool, SharedLimits, UNCOUNTED_FRAME_BYTES,
+};
 use logd_proto::api::encode_request;
 use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
@@ -16,13 +22,15 @@ use logd_proto::messages::{
 use logd_proto::produce::ProduceResponse;
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 /// How many bytes fit between a client and its connection.
 const PIPE_BYTES: usize = 64 * 1024;
+
+type Scheduler = Box<dyn Fn(&RequestContext) -> Scheduling + Send + Sync>;
 
 /// Holds each response until the test releases it by the number in the request.
 #[derive(Default)]
@@ -31,6 +39,8 @@ struct ManualHandler {
     /// Requests wait to be queued while a test holds this.
     queue: tokio::sync::Mutex<()>,
     releases: Mutex<HashMap<i32, oneshot::Sender<HandlerOutcome>>>,
+    scheduler: OnceLock<Scheduler>,
+    scheduled: Notify,
 }
 
 impl ManualHandler {
@@ -69,6 +79,12 @@ impl ManualHandler {
 }
 
 impl Handler for ManualHandler {
+    fn scheduling(&self, context: &RequestContext, _body: &Bytes, _has_quota: bool) -> Scheduling {
+        self.scheduled.notify_one();
+        let scheduler = self.scheduler.get();
+        scheduler.map_or(Scheduling::Inline, |schedule| schedule(context))
+    }
+
     async fn handle(&self, _context: RequestContext, request: Request) -> HandlerFuture {
         let id = match request {
             Request::Heartbeat(heartbeat) => heartbeat.generation_id,
@@ -663,4 +679,63 @@ async fn responses_are_written_in_order_while_a_later_request_waits_to_be_queued
     drop(saturated);
     assert_eq!(client.next_response().await, 3);
     handler.wait_for_requests(4).await;
+}
+
+/// Takes the pool's free thread until the result is dropped.
+fn occupy(pool: &RequestPool) -> mpsc::Sender<()> {
+    let (release, released) = mpsc::channel();
+    let blocking = async move { while released.recv().is_ok() {} };
+    assert!(pool.queue().run(blocking.boxed()).now_or_never().is_none());
+    release
+}
+
+/// A client whose request has been scheduled by `scheduler`.
+async fn with_scheduled_request(
+    id: i32,
+    scheduler: impl Fn(&RequestContext) -> Scheduling + Send + Sync + 'static,
+) -> Client {
+    let mut client = connect(connection_limits());
+    assert!(client.handler.scheduler.set(Box::new(scheduler)).is_ok());
+    client.send_deletion(id).await;
+    client.handler.scheduled.notified().await;
+    client
+}
+
+#[tokio::test]
+async fn a_read_that_waits_for_its_turn_is_dropped_with_its_connection_but_a_change_has_started() {
+    let pool = RequestPool::new(1);
+    let (_busy, reads, changes) = (occupy(&pool), pool.queue(), pool.queue());
+    let read = with_scheduled_request(1, move |_| Scheduling::Read(reads.clone())).await;
+    let change = with_scheduled_request(2, move |_| Scheduling::Change(changes.clone())).await;
+    for (client, started) in [(read, 0), (change, 1)] {
+        drop(client.pipe);
+        client.served.await.expect("it ends");
+        assert_eq!(client.handler.received.lock().len(), started);
+    }
+}
+
+#[tokio::test]
+async fn requests_that_wait_together_get_one_response_with_their_own_correlation_ids() {
+    let (pool, shared) = (RequestPool::new(1), SharedResponses::default());
+    let (busy, queue) = (occupy(&pool), pool.queue());
+    let mut clients = Vec::new();
+    for id in 1..=3 {
+        let (queue, shared) = (queue.clone(), shared.clone());
+        let scheduler = move |context: &RequestContext| {
+            Scheduling::Shared(queue.clone(), shared.join(context, &Bytes::new(), false))
+        };
+        clients.push(with_scheduled_request(id, scheduler).await);
+    }
+    // The second request takes over from the first.
+    let closed = clients.remove(0);
+    drop(closed.pipe);
+    closed.served.await.expect("it ends");
+    drop(busy);
+    clients[0].handler.wait_for_requests(1).await;
+    // This turn follows the one in which the handler has started.
+    queue.run(async {}.boxed()).await.expect("it runs");
+    clients[0].handler.release_with(2, large_response());
+    assert_eq!(clients[0].next_response().await, 2);
+    assert_eq!(clients[1].next_response().await, 3);
+    assert!(clients[1].handler.received.lock().is_empty());
 }
