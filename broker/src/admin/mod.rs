@@ -21,6 +21,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use guard::Audience;
 use logd_network::http::{Client, HttpListener, MountPoint};
+use logd_network::{RequestPool, RequestQueue};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -82,8 +83,10 @@ impl AdminListener {
 }
 
 fn router(health: Health, guard: Guard, mount_point: MountPoint) -> Router {
+    let scrapes = RequestPool::new(1).queue();
+    let scrape = move |State(health): State<Health>| metrics(health, scrapes.clone());
     let guarded = Router::new()
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(scrape))
         .route("/v1/status", get(status))
         .route_layer(from_fn_with_state(guard.clone(), guard::check));
     let mounted = move |State(health): State<Health>,
@@ -166,13 +169,16 @@ async fn ready(State(health): State<Health>, RawQuery(query): RawQuery) -> Respo
     }
 }
 
-async fn metrics(State(health): State<Health>) -> Response {
-    crate::metrics::set_ready(health.phase() == Phase::Ready);
-    (
-        [(header::CONTENT_TYPE, "text/plain; version=0.0.4")],
-        crate::metrics::render(),
-    )
-        .into_response()
+/// A scrape looks at every partition, so it runs in a request pool.
+async fn metrics(health: Health, scrapes: RequestQueue) -> Response {
+    let rendering = Box::pin(async move {
+        crate::metrics::set_ready(health.phase() == Phase::Ready);
+        crate::metrics::render()
+    });
+    match scrapes.run::<String>(rendering).await {
+        Ok(page) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], page).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
+    }
 }
 
 async fn status(State(health): State<Health>) -> Response {

@@ -7,7 +7,7 @@ use super::stored_config::initial_rpc_tls;
 use super::{StartError, kafka, wiring};
 use crate::admin::{AdminListener, Guard, Health, read_token};
 use crate::config::start::{Config, TlsMode};
-use crate::operator::OperatorService;
+use crate::operator::{OperatorService, with_request_pool};
 use crate::peers::{Connector, PeerTls, RpcListener};
 use crate::tasks::TaskSupervisor;
 use crate::tls::{CertificateReloader, Certificates};
@@ -104,7 +104,7 @@ impl Ports {
         );
         let rpc = RpcPort {
             listener: rpc.secured(security.clone(), rpc_mode.subscribe()),
-            routes: routes.routes(),
+            routes: with_request_pool(routes.routes()),
             connector: Connector::new(security),
         };
         let ports = Self {

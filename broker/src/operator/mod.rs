@@ -13,11 +13,13 @@ mod load;
 mod partitions;
 mod placement;
 mod recover;
+mod scheduling;
 mod security;
 mod share_records;
 mod status;
 mod user_import;
 
+pub use scheduling::with_request_pool;
 pub use security::SecurityReporter;
 
 use crate::cluster::{BrokerQuery, Cluster, ClusterState, Duty, Move, Topic, TopicId};
