@@ -5,6 +5,7 @@
 //! Retriable failures are retried until the client's retry policy gives up.
 
 pub(crate) mod acls;
+pub(crate) mod coordinators;
 pub(crate) mod group_configs;
 pub(crate) mod group_descriptions;
 pub(crate) mod quotas;
@@ -13,6 +14,7 @@ pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
 
+mod group_offsets;
 mod groups;
 mod timestamps;
 
@@ -21,14 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use logd_proto::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use logd_proto::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, OffsetFetchRequest, RequestResponsePair,
-};
+use logd_proto::messages::{CreateTopicsRequest, DeleteTopicsRequest, RequestResponsePair};
 use logd_proto::{ErrorCode, message};
 
-use crate::cluster::{BrokerInfo, Cluster, Purpose, TopicInfo, max_version, topic_info};
+use crate::cluster::{BrokerInfo, Cluster, TopicInfo, max_version, topic_info};
 use crate::error::{AdminError, ConsumeError, MetadataError, RequestError};
 use crate::offsets::{self, ListedOffset, OffsetAt};
 
@@ -315,68 +314,6 @@ impl Admin {
             .map(|(topic, partition)| (topic.clone(), *partition, at))
             .collect();
         offsets::list_offsets(&self.cluster, &queries, false).await
-    }
-
-    /// Returns all committed offsets of a group.
-    /// Of a share group it returns the start offsets: all records before them are finished.
-    ///
-    /// # Errors
-    /// Fails if the group coordinator does not respond or rejects the request.
-    pub async fn list_group_offsets(&self, id: &str) -> Result<Vec<CommittedOffset>, AdminError> {
-        let found = self
-            .cluster
-            .retrying(|| self.list_group_offsets_once(id))
-            .await;
-        Ok(found?.into_iter().map(|(offset, _)| offset).collect())
-    }
-
-    /// Returns each committed offset with its leader epoch.
-    pub(crate) fn list_group_offsets_once<'a>(
-        &'a self,
-        id: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<(CommittedOffset, i32)>, AdminError>> {
-        Box::pin(async move {
-            let coordinator = self.cluster.group_coordinator(id).await?;
-            let connection = self
-                .cluster
-                .connection_to(&coordinator, Purpose::General)
-                .await?;
-            let request = message!(OffsetFetchRequest {
-                group_id: id.into(),
-                topics: None,
-            });
-            let timeout = self.cluster.settings.request_timeout;
-            let response = connection
-                .call(&request, max_version::OFFSET_FETCH, timeout)
-                .await?;
-            let subject = format!("group {id:?}");
-            AdminError::check(&subject, response.error_code, None)?;
-            let mut offsets = Vec::new();
-            for topic in response.topics {
-                for partition in topic.partitions {
-                    AdminError::check(&subject, partition.error_code, None)?;
-                    if partition.committed_offset < 0 {
-                        continue;
-                    }
-                    let offset = CommittedOffset {
-                        topic: topic.name.to_string(),
-                        partition: partition.partition_index,
-                        offset: partition.committed_offset,
-                        metadata: partition
-                            .metadata
-                            .map(|m| m.into_string())
-                            .unwrap_or_default(),
-                    };
-                    offsets.push((offset, partition.committed_leader_epoch));
-                }
-            }
-            if offsets.is_empty() {
-                let starts = self.share_start_offsets(&connection, id).await?;
-                offsets.extend(starts.into_iter().map(|start| (start, -1)));
-            }
-            offsets.sort_by(|(a, _), (b, _)| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-            Ok(offsets)
-        })
     }
 
     /// The timeout for the broker, which is shorter than the client's wait for the response.

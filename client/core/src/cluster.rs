@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use logd_proto::address::join_host_port;
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::metadata_request::MetadataRequestTopic;
 use logd_proto::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -49,7 +50,10 @@ pub(crate) mod max_version {
     /// The first versions that name topics by id, for callers that know the ids.
     pub const FETCH_BY_ID: i16 = 13;
     pub const OFFSET_COMMIT_BY_ID: i16 = 10;
+    /// The last version that takes one group.
     pub const OFFSET_FETCH: i16 = 7;
+    /// The last version that names topics. It takes many groups.
+    pub const OFFSET_FETCH_MANY: i16 = 9;
     pub const DELETE_TOPICS: i16 = 5;
     /// Later versions name several groups in one request.
     pub const FIND_COORDINATOR: i16 = 3;
@@ -683,6 +687,35 @@ impl Cluster {
     /// The broker that coordinates a group.
     pub async fn group_coordinator(&self, group: &str) -> Result<String, RequestError> {
         self.find_coordinator(group, 0).await
+    }
+
+    /// Groups by the address of their coordinator, from one request. It omits those for which the
+    /// broker reports an error, and all of them if the broker takes only one group in a request.
+    pub fn groups_by_coordinator<'a>(
+        &'a self,
+        groups: &'a [String],
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<String>>, RequestError>> {
+        Box::pin(async move {
+            let mut found = BTreeMap::<String, Vec<String>>::new();
+            let connection = self.any_connection().await?;
+            let newest = connection.version(ApiKey::FindCoordinator, max_version::NEWEST)?;
+            if newest <= max_version::FIND_COORDINATOR {
+                return Ok(found);
+            }
+            let request = message!(FindCoordinatorRequest {
+                coordinator_keys: groups.iter().map(|id| id.as_str().into()).collect(),
+            });
+            let pending = self.call_first_responding(&request, max_version::NEWEST);
+            let (_, response) = pending.await?;
+            for coordinator in response.coordinators {
+                if coordinator.error_code == ErrorCode::None.code() {
+                    let addr = join_host_port(&coordinator.host, coordinator.port);
+                    let groups = found.entry(addr).or_default();
+                    groups.push(coordinator.key.into_string());
+                }
+            }
+            Ok(found)
+        })
     }
 
     /// The broker that coordinates the transactions of an id.

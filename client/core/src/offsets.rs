@@ -1,7 +1,7 @@
 //! Looks up the log start offset, the end offset or the offset of a timestamp (ListOffsets).
 //!
-//! Each leader gets one request for all its partitions. The lookup is retried if a leader has
-//! moved.
+//! Each leader gets one request for thousands of its partitions. The lookup is retried if a leader
+//! has moved.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,6 +13,9 @@ use logd_proto::{ErrorCode, message};
 
 use crate::cluster::{Cluster, Purpose, max_version};
 use crate::error::{ConsumeError, RequestError};
+
+/// Far below the number of elements that a broker accepts in an array.
+const PARTITIONS_PER_REQUEST: usize = 10_000;
 
 /// A position in a partition to look up (`OffsetSpec` in Java).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,50 +128,63 @@ pub(crate) struct PartitionOffset {
     pub offset: Result<Option<i64>, ErrorCode>,
 }
 
-/// Sends one ListOffsets request to one leader, without retries.
+/// Asks one leader, without retries.
 pub(crate) async fn list_offsets_on_leader<'a>(
     cluster: &Cluster,
     leader: i32,
     queries: impl Iterator<Item = (&'a str, i32, OffsetAt)>,
     read_committed: bool,
 ) -> Result<Vec<PartitionOffset>, RequestError> {
-    let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for (topic, partition_index, at) in queries {
-        let partition_request = message!(ListOffsetsPartition {
-            partition_index,
-            current_leader_epoch: -1,
-            timestamp: at.timestamp(),
-        });
-        topics.entry(topic).or_default().push(partition_request);
-    }
-    let topics = topics.into_iter().map(|(name, partitions)| {
-        message!(ListOffsetsTopic {
-            name: name.into(),
-            partitions: partitions,
-        })
-    });
-    let request = message!(ListOffsetsRequest {
-        replica_id: -1,
-        isolation_level: i8::from(read_committed),
-        topics: topics.collect(),
-    });
+    let requests = list_offsets_requests(&Vec::from_iter(queries), read_committed);
     let connection = cluster.connection(leader, Purpose::General).await?;
     let timeout = cluster.settings.request_timeout;
-    let response = connection
-        .call(&request, max_version::NEWEST, timeout)
-        .await?;
     let mut results = Vec::new();
-    for topic in response.topics {
-        results.extend(topic.partitions.iter().map(|result| PartitionOffset {
-            topic: topic.name.to_string(),
-            partition: result.partition_index,
-            offset: match ErrorCode::from_code(result.error_code) {
-                ErrorCode::None => Ok((result.offset >= 0).then_some(result.offset)),
-                code => Err(code),
-            },
-        }));
+    for request in requests {
+        let response = connection
+            .call(&request, max_version::NEWEST, timeout)
+            .await?;
+        for topic in response.topics {
+            results.extend(topic.partitions.iter().map(|result| PartitionOffset {
+                topic: topic.name.to_string(),
+                partition: result.partition_index,
+                offset: match ErrorCode::from_code(result.error_code) {
+                    ErrorCode::None => Ok((result.offset >= 0).then_some(result.offset)),
+                    code => Err(code),
+                },
+            }));
+        }
     }
     Ok(results)
+}
+
+fn list_offsets_requests(
+    queries: &[(&str, i32, OffsetAt)],
+    read_committed: bool,
+) -> Vec<ListOffsetsRequest> {
+    let mut requests = Vec::new();
+    for piece in queries.chunks(PARTITIONS_PER_REQUEST) {
+        let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
+        for &(topic, partition_index, at) in piece {
+            let partition_request = message!(ListOffsetsPartition {
+                partition_index,
+                current_leader_epoch: -1,
+                timestamp: at.timestamp(),
+            });
+            topics.entry(topic).or_default().push(partition_request);
+        }
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            message!(ListOffsetsTopic {
+                name: name.into(),
+                partitions: partitions,
+            })
+        });
+        requests.push(message!(ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: i8::from(read_committed),
+            topics: topics.collect(),
+        }));
+    }
+    requests
 }
 
 #[cfg(test)]
@@ -179,5 +195,13 @@ mod tests {
     fn a_time_before_1970_is_not_sent_as_a_special_value() {
         let sent = [-3_600_000, -1, 0, 7].map(|at| OffsetAt::Timestamp(at).timestamp());
         assert_eq!(sent, [0, 0, 0, 7]);
+    }
+
+    #[test]
+    fn many_partitions_take_several_requests() {
+        let queries = (0..25_000).map(|partition| ("t", partition, OffsetAt::End));
+        let requests = list_offsets_requests(&Vec::from_iter(queries), false);
+        let sizes = requests.iter().map(|one| one.topics[0].partitions.len());
+        assert_eq!(Vec::from_iter(sizes), [10_000, 10_000, 5_000]);
     }
 }

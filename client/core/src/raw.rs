@@ -115,8 +115,7 @@ pub async fn group_offsets(
     group: &str,
 ) -> Result<Vec<(CommittedOffset, i32)>, AdminError> {
     let admin = client.admin();
-    let fetch = || admin.list_group_offsets_once(group);
-    client.cluster.retrying(fetch).await
+    admin.list_group_offsets_with_epochs(group).await
 }
 
 /// Commits offsets with a leader epoch.

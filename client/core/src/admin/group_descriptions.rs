@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use futures_util::stream::BoxStream;
 use logd_proto::messages::consumer_group_describe_response::Assignment;
 use logd_proto::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest,
@@ -10,6 +11,9 @@ use logd_proto::messages::{
 use logd_proto::{ErrorCode, message};
 
 use super::Admin;
+use super::coordinators::{
+    ByGroup, PendingQuery, check_group, id_of_entry, missing, query_each, query_one, wire_ids,
+};
 use crate::cluster::{BrokerInfo, Purpose, max_version};
 use crate::connection::Connection;
 use crate::consumer::group::assignment;
@@ -156,93 +160,127 @@ impl Admin {
     /// Fails if the group coordinator does not respond or rejects the request. A group of the consumer protocol also
     /// requires the Describe permission on its topics.
     pub async fn describe_group(&self, id: &str) -> Result<GroupDescription, AdminError> {
-        self.cluster.retrying(|| self.describe_group_once(id)).await
+        query_one(self, id, describe).await
     }
 
-    async fn describe_group_once(&self, id: &str) -> Result<GroupDescription, AdminError> {
-        let coordinator = self.cluster.group_coordinator(id).await?;
-        let connection = self.cluster.connection_to(&coordinator, Purpose::General);
-        let connection = connection.await?;
-        let mut group = self.describe_consumer_group(&connection, id).await?;
-        if group.is_none() {
-            group = self.describe_classic_group(&connection, id).await?;
-        }
-        if group.is_none() {
-            // The group may have migrated between the two requests.
-            group = self.describe_consumer_group(&connection, id).await?;
-        }
-        if group.is_none() {
-            group = self.describe_share_group(&connection, id).await?;
-        }
-        let group = group.unwrap_or_else(|| GroupDescription {
-            state: DEAD.to_owned(),
-            ..GroupDescription::default()
-        });
-        Ok(GroupDescription {
-            id: id.to_owned(),
-            coordinator,
-            ..group
-        })
+    /// Yields the result of [`describe_group`](Admin::describe_group) for each id, in order. It asks a coordinator
+    /// about many groups in one request.
+    pub fn describe_groups<'a>(
+        &'a self,
+        ids: &'a [String],
+    ) -> BoxStream<'a, Result<GroupDescription, AdminError>> {
+        query_each(self, ids, describe)
     }
+}
 
-    /// `None` if there is no such group of the consumer protocol, or the broker lacks that protocol.
-    async fn describe_consumer_group(
-        &self,
-        connection: &Connection,
-        id: &str,
-    ) -> Result<Option<GroupDescription>, AdminError> {
-        let request = message!(ConsumerGroupDescribeRequest {
-            group_ids: vec![id.into()]
-        });
-        let timeout = self.cluster.settings.request_timeout;
-        let response = match connection
-            .call(&request, max_version::NEWEST, timeout)
-            .await
-        {
-            Err(RequestError::Unsupported { .. }) => return Ok(None),
-            response => response?,
-        };
-        let subject = format!("group {id:?}");
-        let Some(group) = response.groups.into_iter().next() else {
-            return Err(AdminError::Missing { subject });
-        };
+/// Each type of group has its own API. Every request names the groups that the earlier ones did not find.
+fn describe<'a>(
+    admin: &'a Admin,
+    connection: &'a Connection,
+    ids: &'a [String],
+) -> PendingQuery<'a, GroupDescription> {
+    Box::pin(async move {
+        let mut found = describe_consumer_groups(admin, connection, ids).await?;
+        let rest = not_found(ids, &found);
+        found.extend(describe_classic_groups(admin, connection, &rest).await?);
+        // A group may have migrated between the two requests.
+        let rest = not_found(ids, &found);
+        found.extend(describe_consumer_groups(admin, connection, &rest).await?);
+        let rest = not_found(ids, &found);
+        found.extend(admin.describe_share_groups(connection, &rest).await?);
+        for id in not_found(ids, &found) {
+            let dead = GroupDescription {
+                state: DEAD.to_owned(),
+                ..GroupDescription::default()
+            };
+            found.insert(id, Ok(dead));
+        }
+        for (id, group) in &mut found {
+            if let Ok(group) = group {
+                group.id.clone_from(id);
+                connection.addr().clone_into(&mut group.coordinator);
+            }
+        }
+        Ok(found)
+    })
+}
+
+fn not_found(ids: &[String], found: &ByGroup<GroupDescription>) -> Vec<String> {
+    let rest = ids.iter().filter(|id| !found.contains_key(*id));
+    rest.cloned().collect()
+}
+
+/// The results of a response without entries.
+fn all_missing(ids: &[String]) -> ByGroup<GroupDescription> {
+    let results = ids.iter().map(|id| (id.clone(), Err(missing(id))));
+    results.collect()
+}
+
+/// Omits the ids of no group of the consumer protocol, and all if the broker lacks that protocol.
+async fn describe_consumer_groups(
+    admin: &Admin,
+    connection: &Connection,
+    ids: &[String],
+) -> Result<ByGroup<GroupDescription>, RequestError> {
+    if ids.is_empty() {
+        return Ok(ByGroup::new());
+    }
+    let request = message!(ConsumerGroupDescribeRequest {
+        group_ids: wire_ids(ids)
+    });
+    let timeout = admin.cluster.settings.request_timeout;
+    let response = match connection
+        .call(&request, max_version::NEWEST, timeout)
+        .await
+    {
+        Err(RequestError::Unsupported { .. }) => return Ok(ByGroup::new()),
+        response => response?,
+    };
+    let mut found = all_missing(ids);
+    for group in response.groups {
+        let id = id_of_entry(ids, &group.group_id);
         if matches!(
             ErrorCode::from_code(group.error_code),
             ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion
         ) {
-            return Ok(None);
+            found.remove(&id);
+        } else {
+            let checked = check_group(&id, group.error_code, group.error_message.as_deref());
+            found.insert(id, checked.map(|()| consumer_details(group)));
         }
-        AdminError::check(&subject, group.error_code, group.error_message.as_deref())?;
-        Ok(Some(consumer_details(group)))
     }
+    Ok(found)
+}
 
-    /// `None` if there is no such classic group.
-    async fn describe_classic_group(
-        &self,
-        connection: &Connection,
-        id: &str,
-    ) -> Result<Option<GroupDescription>, AdminError> {
-        let request = message!(DescribeGroupsRequest {
-            groups: vec![id.into()]
-        });
-        let timeout = self.cluster.settings.request_timeout;
-        let response = connection
-            .call(&request, max_version::NEWEST, timeout)
-            .await?;
-        let subject = format!("group {id:?}");
-        let Some(group) = response.groups.into_iter().next() else {
-            return Err(AdminError::Missing { subject });
-        };
-        if group.error_code == ErrorCode::GroupIdNotFound.code() {
-            return Ok(None);
-        }
-        AdminError::check(&subject, group.error_code, group.error_message.as_deref())?;
-        // Before version 6, an unknown group is not an error.
-        if group.group_state.as_str() == DEAD {
-            return Ok(None);
-        }
-        Ok(Some(classic_details(group)))
+/// Omits the ids of no classic group.
+async fn describe_classic_groups(
+    admin: &Admin,
+    connection: &Connection,
+    ids: &[String],
+) -> Result<ByGroup<GroupDescription>, RequestError> {
+    if ids.is_empty() {
+        return Ok(ByGroup::new());
     }
+    let request = message!(DescribeGroupsRequest {
+        groups: wire_ids(ids)
+    });
+    let timeout = admin.cluster.settings.request_timeout;
+    let response = connection
+        .call(&request, max_version::NEWEST, timeout)
+        .await?;
+    let mut found = all_missing(ids);
+    for group in response.groups {
+        let id = id_of_entry(ids, &group.group_id);
+        let checked = check_group(&id, group.error_code, group.error_message.as_deref());
+        // Before version 6, an unknown group is not an error.
+        let is_dead = checked.is_ok() && group.group_state.as_str() == DEAD;
+        if is_dead || group.error_code == ErrorCode::GroupIdNotFound.code() {
+            found.remove(&id);
+        } else {
+            found.insert(id, checked.map(|()| classic_details(group)));
+        }
+    }
+    Ok(found)
 }
 
 pub(crate) fn consumer_details(

@@ -22,6 +22,9 @@ const PARTITION_BYTES_MIN: i32 = 16 << 10;
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 
+/// The first response of a round holds the smallest portion of each of its partitions.
+const LOOKUPS_PER_ROUND: usize = (RESPONSE_BYTES_MAX / PARTITION_BYTES_MIN) as usize;
+
 type Outcome = Result<Option<i64>, AdminError>;
 
 /// An unfinished lookup.
@@ -95,18 +98,23 @@ impl Admin {
     async fn look_up_at_leader(
         &self,
         leader: i32,
-        mut pending: Vec<Lookup>,
+        mut lookups: Vec<Lookup>,
     ) -> Vec<(usize, Outcome)> {
         let mut outcomes = Vec::new();
-        let result = self.fetch_all(leader, &mut pending, &mut outcomes).await;
-        for lookup in pending {
-            let error = match &result {
-                Ok(()) => AdminError::Missing {
-                    subject: lookup.subject(),
-                },
-                Err(error) => error.clone().into(),
-            };
-            outcomes.push((lookup.index, Err(error)));
+        let mut result = self.skip_deleted_records(leader, &mut lookups).await;
+        for mut pending in rounds(lookups) {
+            if result.is_ok() {
+                result = self.fetch_all(leader, &mut pending, &mut outcomes).await;
+            }
+            for lookup in pending {
+                let error = match &result {
+                    Ok(()) => AdminError::Missing {
+                        subject: lookup.subject(),
+                    },
+                    Err(error) => error.clone().into(),
+                };
+                outcomes.push((lookup.index, Err(error)));
+            }
         }
         outcomes
     }
@@ -118,7 +126,6 @@ impl Admin {
         pending: &mut Vec<Lookup>,
         outcomes: &mut Vec<(usize, Outcome)>,
     ) -> Result<(), RequestError> {
-        self.skip_deleted_records(leader, pending).await?;
         let connection = self.cluster.connection(leader, Purpose::General).await?;
         let timeout = self.cluster.settings.request_timeout;
         let deadline = Instant::now() + timeout;
@@ -141,7 +148,6 @@ impl Admin {
             let mut has_progressed = false;
             for mut lookup in std::mem::take(pending) {
                 let before = lookup.offset;
-                // Only the first lookup of a partition was in the request.
                 let outcome = match fetched.remove(&(lookup.topic.clone(), lookup.partition)) {
                     Some(data) => lookup.advance(data).await,
                     None => None,
@@ -218,12 +224,29 @@ impl Lookup {
     }
 }
 
-/// A fetch that does not wait, for the first lookup of each partition.
+/// Divides lookups into rounds that name no partition twice, as a fetch cannot. Each round has its own deadline.
+fn rounds(lookups: Vec<Lookup>) -> Vec<Vec<Lookup>> {
+    let mut lookups_of_partition: HashMap<(String, i32), usize> = HashMap::new();
+    let mut lookups_of_rank: HashMap<usize, usize> = HashMap::new();
+    let mut rounds: BTreeMap<(usize, usize), Vec<Lookup>> = BTreeMap::new();
+    for lookup in lookups {
+        let partition = (lookup.topic.clone(), lookup.partition);
+        let rank = lookups_of_partition.entry(partition).or_default();
+        let place = lookups_of_rank.entry(*rank).or_default();
+        let round = (*rank, *place / LOOKUPS_PER_ROUND);
+        rounds.entry(round).or_default().push(lookup);
+        *rank += 1;
+        *place += 1;
+    }
+    rounds.into_values().collect()
+}
+
+/// A fetch that does not wait.
 fn fetch_request(lookups: &[Lookup], partition_max_bytes: i32) -> FetchRequest {
     let mut topics: BTreeMap<&str, BTreeMap<i32, i64>> = BTreeMap::new();
     for lookup in lookups {
         let offsets = topics.entry(&lookup.topic).or_default();
-        offsets.entry(lookup.partition).or_insert(lookup.offset);
+        offsets.insert(lookup.partition, lookup.offset);
     }
     let topics = topics.into_iter().map(|(name, offsets)| {
         let partitions = offsets.into_iter().map(|(partition, fetch_offset)| {
@@ -247,4 +270,21 @@ fn fetch_request(lookups: &[Lookup], partition_max_bytes: i32) -> FetchRequest {
         session_epoch: -1,
         topics: topics.collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_is_bounded_and_names_no_partition_twice() {
+        let lookups = (0..1_500).chain([7, 7, 8]).map(|partition| Lookup {
+            index: 0,
+            topic: "t".to_owned(),
+            partition,
+            offset: 0,
+        });
+        let sizes = Vec::from_iter(rounds(lookups.collect()).iter().map(Vec::len));
+        assert_eq!(sizes, [1_024, 476, 2, 1]);
+    }
 }

@@ -10,6 +10,7 @@ use logd_proto::messages::{
 };
 use logd_proto::{ErrorCode, StrBytes, message};
 
+use crate::admin::coordinators::{self, GROUPS_PER_REQUEST};
 use crate::admin::group_descriptions::{
     GroupDescription, GroupListing, GroupType, classic_details, consumer_details,
 };
@@ -19,9 +20,6 @@ use crate::admin::{Admin, CommittedOffset};
 use crate::cluster::{BrokerInfo, Purpose, TopicInfo, max_version};
 use crate::error::{AdminError, MetadataError, RequestError};
 use crate::offsets::{OffsetAt, list_offsets_on_leader};
-
-/// The last version of OffsetFetch that names topics. It takes many groups.
-const OFFSET_FETCH_MANY: i16 = 9;
 
 /// The results from the brokers that responded.
 #[derive(Debug)]
@@ -102,22 +100,19 @@ async fn groups_on_broker(
     }
     let mut offsets = committed_offsets(admin, broker.id, &listed).await?;
     let mut details = members(admin, broker.id, &listed).await?;
+    let mut share_groups = Vec::new();
     for group in listed.iter().filter(|group| group.protocol_type == SHARE) {
-        let (id, connection) = (
-            &group.id,
-            admin
-                .cluster
-                .connection(broker.id, Purpose::General)
-                .await?,
-        );
-        let code = |error: AdminError| error.kafka_code().unwrap_or(ErrorCode::NetworkException);
-        let starts = admin.share_start_offsets(&connection, id).await;
-        offsets.insert(id.clone(), starts.map_err(code));
-        let described = admin.describe_share_group(&connection, id).await;
-        details.insert(
-            id.clone(),
-            described.map(Option::unwrap_or_default).map_err(code),
-        );
+        share_groups.push(group.id.clone());
+    }
+    for ids in share_groups.chunks(GROUPS_PER_REQUEST) {
+        let connection = admin.cluster.connection(broker.id, Purpose::General);
+        let connection = connection.await?;
+        let starts = admin.share_start_offsets(&connection, ids).await;
+        let described = admin.describe_share_groups(&connection, ids).await;
+        for id in ids {
+            offsets.insert(id.clone(), share_result(&starts, id));
+            details.insert(id.clone(), share_result(&described, id));
+        }
     }
     let groups = listed.into_iter().map(|listing| GroupOverview {
         coordinator: broker.id,
@@ -129,6 +124,20 @@ async fn groups_on_broker(
 }
 
 type ByGroup<T> = HashMap<String, Result<T, ErrorCode>>;
+
+/// What a request about share groups says about one of them.
+fn share_result<T: Clone + Default>(
+    response: &Result<coordinators::ByGroup<T>, RequestError>,
+    id: &str,
+) -> Result<T, ErrorCode> {
+    let code = match response.as_ref().map(|results| results.get(id)) {
+        Ok(None) => return Ok(T::default()),
+        Ok(Some(Ok(found))) => return Ok(found.clone()),
+        Ok(Some(Err(error))) => error.kafka_code(),
+        Err(error) => error.kafka_code(),
+    };
+    Err(code.unwrap_or(ErrorCode::NetworkException))
+}
 
 fn check(code: i16) -> Result<(), ErrorCode> {
     match ErrorCode::from_code(code) {
@@ -154,7 +163,7 @@ async fn committed_offsets(
     });
     let connection = admin.cluster.connection(broker, Purpose::General).await?;
     let timeout = admin.cluster.settings.request_timeout;
-    let response = connection.call(&request, OFFSET_FETCH_MANY, timeout);
+    let response = connection.call(&request, max_version::OFFSET_FETCH_MANY, timeout);
     let groups = response.await?.groups.into_iter().map(|group| {
         let (mut offsets, mut result) = (Vec::new(), check(group.error_code));
         for topic in &group.topics {
