@@ -32,6 +32,7 @@ mod dev_secure;
 mod doctor;
 mod dump_restore;
 mod everyday;
+mod group_batches;
 mod group_protocols;
 mod groups;
 mod help;

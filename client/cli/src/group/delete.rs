@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use futures_util::StreamExt;
 use logctl_common::confirm;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, ExitSummary, Failure};
@@ -14,7 +15,7 @@ use logctl_common::signals::Signals;
 use logd_client_core::{Admin, ErrorCode};
 use serde::Serialize;
 
-use super::{await_change, describe, explain_rejection, in_use_failure};
+use super::{await_change, explain_rejection, in_use_failure, query};
 use crate::topic::ErrorDetails;
 
 #[derive(Debug, Args)]
@@ -94,11 +95,12 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
 /// committed offsets.
 async fn preview_table(admin: &Admin, groups: &[String]) -> Result<String, Failure> {
     let mut table = Table::new(&["GROUP", ">PARTITIONS", "TOPICS"]);
-    for id in groups {
-        let group = admin.describe_group(id).await?;
-        let committed = admin.list_group_offsets(id).await?;
+    let descriptions = admin.describe_groups(groups);
+    let mut responses = descriptions.zip(admin.list_offsets_of_groups(groups));
+    while let Some((group, committed)) = responses.next().await {
+        let (group, committed) = (group?, committed?);
         if group.state == "Dead" && committed.is_empty() {
-            return Err(describe::unknown_group(admin, id).await);
+            return Err(query::unknown_group(admin, &group.id).await);
         }
         if let Some(failure) = in_use_failure(&group) {
             return Err(failure);
@@ -106,7 +108,7 @@ async fn preview_table(admin: &Admin, groups: &[String]) -> Result<String, Failu
         let partitions = committed.len().to_string();
         let topics: BTreeSet<String> = committed.into_iter().map(|at| at.topic).collect();
         let topics = topics.into_iter().collect::<Vec<_>>().join(",");
-        table.row([id.clone(), partitions, topics]);
+        table.row([group.id, partitions, topics]);
     }
     Ok(table.render())
 }

@@ -15,7 +15,7 @@ use logd_client_core::{Admin, CommittedOffset, ErrorCode};
 use serde::Serialize;
 
 use super::partition_filter::PartitionFilter;
-use super::{await_change, describe};
+use super::{await_change, query};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -123,7 +123,7 @@ async fn selected_offsets(
 ) -> Result<Vec<CommittedOffset>, Failure> {
     let all = admin.list_group_offsets(id).await?;
     if all.is_empty() && admin.describe_group(id).await?.state == "Dead" {
-        return Err(describe::unknown_group(admin, id).await);
+        return Err(query::unknown_group(admin, id).await);
     }
     let keys: Vec<(String, i32)> = all
         .iter()

@@ -4,20 +4,20 @@
 //! that the group has read everything.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, ExitSummary, Failure};
-use logctl_common::lookup;
 use logctl_common::output::{Format, Printable, Table, count, joined, or_dash};
-use logd_client_core::error::{AdminError, ConsumeError, MetadataError};
-use logd_client_core::{Admin, ErrorCode, GroupDescription, GroupMember, OffsetAt, TopicInfo};
+use logd_client_core::{Admin, GroupDescription, GroupMember};
 use logd_client_tools::inspect::times;
 use serde::Serialize;
 
 use super::non_empty;
-use super::time_lag::{self, TimeLag};
+use super::query::{self, GROUPS_AT_ONCE, GroupState, Offsets, Partition};
+use super::time_lag::{self, Position, TimeLag, TimeLags};
 use crate::watch::print_changes;
 
 #[derive(Debug, Args)]
@@ -84,6 +84,43 @@ pub(super) struct PartitionReport {
     pub member: Option<String>,
     /// The part of `lag` that is below the log start offset.
     pub deleted_unread: Option<i64>,
+}
+
+impl PartitionReport {
+    /// The committed position, if records follow it.
+    fn first_unread(&self) -> Option<Position> {
+        let offset = self.committed_offset.filter(|_| self.lag > Some(0))?;
+        Some((self.topic.clone(), self.partition, offset))
+    }
+}
+
+/// A group's report, with what `group lag` also needs.
+pub(super) struct DescribedGroup {
+    pub report: GroupReport,
+    /// The log start offsets of its partitions.
+    pub starts: Offsets,
+    offline: BTreeSet<Partition>,
+}
+
+impl DescribedGroup {
+    fn new(state: GroupState) -> DescribedGroup {
+        let mut report = build_report(
+            state.description,
+            &state.committed,
+            &state.partitions,
+            &state.starts,
+            &state.ends,
+        );
+        report.hidden = state.hidden;
+        if report.hidden.is_some() {
+            report.lag.take_if(|lag| *lag == 0);
+        }
+        DescribedGroup {
+            report,
+            starts: state.starts,
+            offline: state.offline,
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -181,20 +218,12 @@ impl GroupReport {
     }
 
     /// Fills in the lag in seconds. `offline` are the partitions without a leader.
-    async fn add_time_lags(&mut self, admin: &Admin, offline: &BTreeSet<(String, i32)>) {
-        let mut lagging = Vec::new();
-        let mut positions = Vec::new();
+    fn add_time_lags(&mut self, lags: &TimeLags, offline: &BTreeSet<Partition>) {
         for at in &mut self.partitions {
-            if let (Some(offset), Some(1..)) = (at.committed_offset, at.lag) {
-                positions.push((at.topic.clone(), at.partition, offset));
-                lagging.push(at);
+            if let Some(position) = at.first_unread() {
+                at.lag_seconds = lags.at(&position, &mut self.timestamp_error);
             }
         }
-        let (lags, error) = time_lag::look_up(admin, &positions).await;
-        for (at, lag) in lagging.into_iter().zip(lags) {
-            at.lag_seconds = lag;
-        }
-        self.timestamp_error = error;
         if self.known_lag().is_some() && self.hidden.is_none() {
             let counts = |at: &&PartitionReport| {
                 at.lag.is_some() || offline.contains(&(at.topic.clone(), at.partition))
@@ -278,9 +307,10 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
     let mut tally = ExitSummary::default();
     let mut all = Vec::new();
-    for id in &options.groups {
-        match describe_one(&admin, id).await {
+    for result in describe_all(&admin, &options.groups, context.timeout()).await {
+        match result {
             Ok(described) => {
+                let id = &described.group;
                 if let Some(warning) = described.lag_warning() {
                     context.out.warn(&warning);
                 }
@@ -309,16 +339,6 @@ pub(super) fn warn_of_deleted(context: &Context, group: &str, records: u64) {
     }
 }
 
-async fn committed_offsets(
-    admin: &Admin,
-    id: &str,
-) -> Result<BTreeMap<(String, i32), i64>, Failure> {
-    let all = admin.list_group_offsets(id).await?.into_iter();
-    Ok(all
-        .map(|at| ((at.topic, at.partition), at.offset))
-        .collect())
-}
-
 async fn watch(context: &Context, admin: &Admin, groups: &[String]) -> Result<Exit, Failure> {
     let mut gap = "";
     let show = |all: &GroupReports| {
@@ -327,128 +347,48 @@ async fn watch(context: &Context, admin: &Admin, groups: &[String]) -> Result<Ex
         context.out.note(&format!("{gap}{now}"));
         context.out.show(all)
     };
-    print_changes(
-        context.out,
-        async || describe_all(admin, groups).await,
-        show,
-    )
-    .await
+    let describe = async || -> Result<GroupReports, Failure> {
+        let results = describe_all(admin, groups, context.timeout()).await;
+        let reports: Result<Vec<GroupReport>, Failure> = results.into_iter().collect();
+        reports.map(GroupReports)
+    };
+    print_changes(context.out, describe, show).await
 }
 
-async fn describe_all(admin: &Admin, groups: &[String]) -> Result<GroupReports, Failure> {
-    let mut all = Vec::new();
-    for id in groups {
-        all.push(describe_one(admin, id).await?);
-    }
-    Ok(GroupReports(all))
-}
-
-pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<GroupReport, Failure> {
-    let group = admin.describe_group(id).await?;
-    let mut committed = committed_offsets(admin, id).await?;
-    if group.state == "Dead" && group.members.is_empty() && committed.is_empty() {
-        return Err(unknown_group(admin, id).await);
-    }
-    let group_partitions: BTreeSet<(String, i32)> = group
-        .members
-        .iter()
-        .flat_map(|member| member.assigned.iter().cloned())
-        .chain(committed.keys().cloned())
-        .collect();
-    let topics = admin.list_topics().await?;
-    let starts = offsets(admin, &topics, &group_partitions, OffsetAt::Start).await?;
-    // Kafka Streams deletes records right after it commits them. Only a commit read after the log start proves a loss.
-    if committed.iter().any(|(key, at)| Some(at) < starts.get(key)) {
-        committed = committed_offsets(admin, id).await?;
-    }
-    let ends = offsets(admin, &topics, &group_partitions, OffsetAt::End).await?;
-    let mut offline = BTreeSet::new();
-    for topic in &topics {
-        let leaderless = topic.partitions.iter().filter(|p| p.leader.is_none());
-        offline.extend(leaderless.map(|p| (topic.name.clone(), p.index)));
-    }
-    let hidden = hidden_topics(admin, &group, &topics, &group_partitions).await?;
-    let mut described = build_report(group, &committed, &group_partitions, &starts, &ends);
-    described.lag.take_if(|lag| *lag == 0 && hidden.is_some());
-    described.hidden = hidden;
-    described.add_time_lags(admin, &offline).await;
-    Ok(described)
-}
-
-/// Brokers omit the topics that a user may not describe, and their offsets, as if they had been deleted.
-async fn hidden_topics(
+async fn describe_all(
     admin: &Admin,
-    group: &GroupDescription,
-    topics: &[TopicInfo],
-    group_partitions: &BTreeSet<(String, i32)>,
-) -> Result<Option<String>, Failure> {
-    let is_listed = |name: &str| topics.iter().any(|topic| topic.name == name);
-    // Without assignments, a group's topics are known only from its committed offsets. A principal with Describe on all
-    // topics also sees __consumer_offsets, so its absence means that offsets may be hidden.
-    let reads_topics = matches!(group.protocol_type.as_str(), "" | "consumer" | "share");
-    let has_assignments = group.state == "Stable";
-    if group_partitions.is_empty()
-        && reads_topics
-        && !has_assignments
-        && !is_listed("__consumer_offsets")
-    {
-        return Ok(Some("the topics that it may read".into()));
-    }
-    let names: BTreeSet<&str> = group_partitions
-        .iter()
-        .map(|(topic, _)| topic.as_str())
-        .collect();
-    let mut hidden = Vec::new();
-    for name in names.into_iter().filter(|name| !is_listed(name)) {
-        match admin.describe_topic(name).await {
-            Ok(_) | Err(AdminError::Metadata(MetadataError::UnknownTopic { .. })) => {}
-            Err(error) if error.kafka_code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                hidden.push(format!("topic {name:?}"))
-            }
-            Err(error) => return Err(error.into()),
+    ids: &[String],
+    timeout: Duration,
+) -> Vec<Result<GroupReport, Failure>> {
+    let mut all = Vec::with_capacity(ids.len());
+    for ids in ids.chunks(GROUPS_AT_ONCE) {
+        for result in describe_together(admin, ids, timeout).await {
+            all.push(result.map(|group| group.report));
         }
     }
-    Ok(non_empty(hidden.join(", ")))
+    all
 }
 
-/// The failure for a group that does not exist.
-pub(super) async fn unknown_group(admin: &Admin, id: &str) -> Failure {
-    let groups = admin.list_groups().await.unwrap_or_default();
-    let failure = Failure::not_found(format!("group {id:?} does not exist"));
-    match lookup::likely_intended(id, groups.iter().map(|group| group.id.as_str())) {
-        Some(suggestion) => failure.hint(format!("did you mean {suggestion:?}?")),
-        None => failure.hint("list groups with `logctl group list`"),
-    }
-}
-
-/// Returns the start or end offsets of partitions. Those of deleted topics and those without a
-/// leader are omitted.
-async fn offsets(
+/// Returns a result for each of up to [`GROUPS_AT_ONCE`] ids, in order.
+pub(super) async fn describe_together(
     admin: &Admin,
-    topics: &[TopicInfo],
-    group_partitions: &BTreeSet<(String, i32)>,
-    at: OffsetAt,
-) -> Result<BTreeMap<(String, i32), i64>, Failure> {
-    let online: BTreeSet<(&str, i32)> = topics
-        .iter()
-        .flat_map(|topic| {
-            let led = topic.partitions.iter().filter(|p| p.leader.is_some());
-            led.map(|p| (topic.name.as_str(), p.index))
-        })
-        .collect();
-    let group_partitions = group_partitions.iter();
-    let group_partitions = group_partitions
-        .filter(|(topic, partition)| online.contains(&(topic.as_str(), *partition)));
-    let group_partitions: Vec<(String, i32)> = group_partitions.cloned().collect();
-    let found = match admin.list_offsets(&group_partitions, at).await {
-        // The topic was deleted between the two requests.
-        Err(ConsumeError::Metadata(MetadataError::UnknownTopic { .. })) => Vec::new(),
-        result => result?,
-    };
-    let found = found.into_iter();
-    Ok(found
-        .filter_map(|found| Some(((found.topic, found.partition), found.offset?)))
-        .collect())
+    ids: &[String],
+    timeout: Duration,
+) -> Vec<Result<DescribedGroup, Failure>> {
+    let mut groups = Vec::with_capacity(ids.len());
+    for state in query::read(admin, ids, timeout).await {
+        groups.push(state.map(DescribedGroup::new));
+    }
+    let mut positions = BTreeSet::new();
+    for group in groups.iter().flatten() {
+        let partitions = group.report.partitions.iter();
+        positions.extend(partitions.filter_map(PartitionReport::first_unread));
+    }
+    let lags = TimeLags::look_up(admin, positions).await;
+    for group in groups.iter_mut().flatten() {
+        group.report.add_time_lags(&lags, &group.offline);
+    }
+    groups
 }
 
 /// Combines the responses into a report. Pure.

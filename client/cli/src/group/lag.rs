@@ -7,18 +7,20 @@
 //! is neither assigned nor committed does not count, because nothing shows that the group is meant
 //! to read it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::Args;
 use logctl_common::args::PartitionName;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, ExitSummary, Failure};
 use logctl_common::output::{Format, Printable, Table, count, or_dash};
-use logd_client_core::{Admin, OffsetAt};
+use logd_client_core::{Admin, TopicInfo};
 use serde::Serialize;
 
 use super::describe::{self, GroupReport, PartitionReport};
-use super::time_lag::{self, TimeLag};
+use super::query::{self, GROUPS_AT_ONCE, Offsets};
+use super::time_lag::{self, Position, TimeLag, TimeLags};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -112,12 +114,14 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
                 .note(&context.access.with_acl_reminder("no groups"));
         }
     }
-    for id in &groups {
-        match fetch_lag(&admin, id).await {
-            Ok(lag) => all.push(lag),
-            // Deleted since it was listed.
-            Err(failure) if lists_all && failure.exit() == Exit::NotFound => {}
-            Err(failure) => tally.record_failure(context.out.fail(&failure)),
+    for ids in groups.chunks(GROUPS_AT_ONCE) {
+        for result in fetch_lags(&admin, ids, context.timeout()).await {
+            match result {
+                Ok(lag) => all.push(lag),
+                // Deleted since it was listed.
+                Err(failure) if lists_all && failure.exit() == Exit::NotFound => {}
+                Err(failure) => tally.record_failure(context.out.fail(&failure)),
+            }
         }
     }
     let all = GroupLags(all);
@@ -144,66 +148,80 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
 }
 
-async fn fetch_lag(admin: &Admin, id: &str) -> Result<GroupLag, Failure> {
-    let mut group = describe::describe_one(admin, id).await?;
-    let key = |at: &PartitionReport| (at.topic.clone(), at.partition);
-    let uncommitted = group.partitions.iter();
-    let uncommitted = uncommitted.filter(|at| at.committed_offset.is_none());
-    let uncommitted = uncommitted.filter(|at| at.end_offset.is_some());
-    let uncommitted: Vec<(String, i32)> = uncommitted.map(key).collect();
-    let starts = admin.list_offsets(&uncommitted, OffsetAt::Start).await?;
-    let starts = starts.into_iter();
-    let starts = starts.filter_map(|at| Some(((at.topic, at.partition), at.offset?)));
-    let without_end_offset = group.partitions.iter().filter(|at| at.end_offset.is_none());
-    let without_end_offset: Vec<(String, i32)> = without_end_offset.map(key).collect();
-    let unknown = match without_end_offset.is_empty() {
-        true => 0,
-        false => count_existing(admin, &without_end_offset).await?,
+/// Returns a result for each id, in order.
+async fn fetch_lags(
+    admin: &Admin,
+    ids: &[String],
+    timeout: Duration,
+) -> Vec<Result<GroupLag, Failure>> {
+    let groups = describe::describe_together(admin, ids, timeout).await;
+    let (mut positions, mut needs_topics) = (BTreeSet::new(), false);
+    for group in groups.iter().flatten() {
+        needs_topics |= lacks_end_offset(&group.report);
+        for at in &group.report.partitions {
+            let start = uncommitted_start(at, &group.starts);
+            positions.extend(start.filter(|start| Some(start.2) < at.end_offset));
+        }
+    }
+    let lags = TimeLags::look_up(admin, positions).await;
+    // A topic may have been deleted since the offsets were looked up.
+    let topics = match needs_topics {
+        true => admin.list_topics().await,
+        false => Ok(Vec::new()),
     };
-    let starts = starts.collect();
-    add_uncommitted_time_lags(admin, &mut group, &starts).await;
-    Ok(GroupLag::new(group, &starts, unknown))
+    let results = groups
+        .into_iter()
+        .map(|group| -> Result<GroupLag, Failure> {
+            let mut group = group?;
+            let unknown = match &topics {
+                Ok(topics) => count_unknown(&group.report, topics),
+                Err(error) if lacks_end_offset(&group.report) => return Err(error.clone().into()),
+                Err(_) => 0,
+            };
+            add_uncommitted_time_lags(&mut group.report, &group.starts, &lags);
+            Ok(GroupLag::new(group.report, &group.starts, unknown))
+        });
+    results.collect()
+}
+
+fn lacks_end_offset(group: &GroupReport) -> bool {
+    group.partitions.iter().any(|at| at.end_offset.is_none())
+}
+
+/// The log start of a partition that has an end offset and no committed one.
+fn uncommitted_start(at: &PartitionReport, starts: &Offsets) -> Option<Position> {
+    if at.committed_offset.is_some() || at.end_offset.is_none() {
+        return None;
+    }
+    let start = starts.get(&(at.topic.clone(), at.partition))?;
+    Some((at.topic.clone(), at.partition, *start))
 }
 
 /// A partition without a committed offset lags by the age of its first record.
-async fn add_uncommitted_time_lags(
-    admin: &Admin,
-    group: &mut GroupReport,
-    starts: &BTreeMap<(String, i32), i64>,
-) {
-    let (mut lagging, mut positions) = (Vec::new(), Vec::new());
+fn add_uncommitted_time_lags(group: &mut GroupReport, starts: &Offsets, lags: &TimeLags) {
     for at in &mut group.partitions {
-        match starts.get(&(at.topic.clone(), at.partition)) {
-            Some(&start) if Some(start) < at.end_offset => {
-                positions.push((at.topic.clone(), at.partition, start));
-                lagging.push(at);
-            }
-            Some(_) => at.lag_seconds = TimeLag::CaughtUp,
-            None => {}
+        if let Some(start) = uncommitted_start(at, starts) {
+            at.lag_seconds = match Some(start.2) < at.end_offset {
+                true => lags.at(&start, &mut group.timestamp_error),
+                false => TimeLag::CaughtUp,
+            };
         }
     }
-    let (lags, error) = time_lag::look_up(admin, &positions).await;
-    for (at, lag) in lagging.into_iter().zip(lags) {
-        at.lag_seconds = lag;
-    }
-    group.timestamp_error = group.timestamp_error.take().or(error);
 }
 
-/// Counts how many of these partitions still exist. The leftover offsets of a deleted topic are not
-/// lag.
-async fn count_existing(admin: &Admin, partitions: &[(String, i32)]) -> Result<usize, Failure> {
-    let topics = admin.list_topics().await?;
-    let exists = |(name, index): &&(String, i32)| {
-        let mut topics = topics.iter();
-        let topic = topics.find(|topic| topic.name == *name);
-        topic.is_some_and(|topic| topic.partitions.iter().any(|at| at.index == *index))
+/// Counts the partitions without an end offset that still exist. The leftover offsets of a deleted
+/// topic are not lag.
+fn count_unknown(group: &GroupReport, topics: &[TopicInfo]) -> usize {
+    let is_unknown = |at: &&PartitionReport| {
+        at.end_offset.is_none()
+            && query::has_leader(topics, &(at.topic.clone(), at.partition)).is_some()
     };
-    Ok(partitions.iter().filter(exists).count())
+    group.partitions.iter().filter(is_unknown).count()
 }
 
 impl GroupLag {
     /// `starts` has the log start offsets of the partitions without a committed offset.
-    fn new(group: GroupReport, starts: &BTreeMap<(String, i32), i64>, unknown: usize) -> GroupLag {
+    fn new(group: GroupReport, starts: &Offsets, unknown: usize) -> GroupLag {
         let (mut committed_lag, mut uncommitted_lag) = (0, 0);
         let deleted_unread = group.deleted_unread();
         let mut furthest: Option<PartitionLag> = None;
@@ -304,7 +322,7 @@ mod tests {
             ],
             ..GroupReport::default()
         };
-        let starts = BTreeMap::from([(("t".to_owned(), 1), 60)]);
+        let starts = Offsets::from([(("t".to_owned(), 1), 60)]);
         GroupLag::new(group, &starts, unknown)
     }
 

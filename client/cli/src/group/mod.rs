@@ -10,6 +10,7 @@ mod describe;
 mod lag;
 mod list;
 mod partition_filter;
+mod query;
 mod seek;
 mod time_lag;
 

@@ -1,5 +1,6 @@
 //! Lag in seconds: the age of the first record that a group has not committed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::Timestamp;
@@ -74,30 +75,49 @@ impl TimeLag {
     }
 }
 
-/// Returns the lag at each topic, partition and offset, and the first reason for an unknown one.
-pub(super) async fn look_up(
-    admin: &Admin,
-    positions: &[(String, i32, i64)],
-) -> (Vec<TimeLag>, Option<String>) {
-    let timestamps = admin.record_timestamps(positions).await;
-    let now_ms = Timestamp::now().as_millisecond();
-    let mut first_reason = None;
-    let lags = timestamps.into_iter().zip(positions);
-    let lags = lags.map(|(found, (topic, partition, _))| {
-        let reason = match found {
-            Ok(None) => return TimeLag::CaughtUp,
-            Ok(Some(timestamp @ 0..)) => return TimeLag::since(timestamp, now_ms),
-            Ok(Some(_)) => format!("the next record of {topic}/{partition} has no timestamp"),
-            Err(error) if error.kafka_code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                format!("it requires the Read permission on topic {topic:?}")
+/// A topic, a partition and an offset.
+pub(super) type Position = (String, i32, i64);
+
+/// The lag at some positions, or the reason why it is unknown.
+pub(super) struct TimeLags(BTreeMap<Position, Result<TimeLag, String>>);
+
+impl TimeLags {
+    pub async fn look_up(admin: &Admin, positions: BTreeSet<Position>) -> TimeLags {
+        let positions = Vec::from_iter(positions);
+        // Before the lookup, which may take long while the groups move on.
+        let now_ms = Timestamp::now().as_millisecond();
+        let timestamps = admin.record_timestamps(&positions).await;
+        let mut lags = BTreeMap::new();
+        for (found, (topic, partition, offset)) in timestamps.into_iter().zip(positions) {
+            let lag = match found {
+                Ok(None) => Ok(TimeLag::CaughtUp),
+                Ok(Some(timestamp @ 0..)) => Ok(TimeLag::since(timestamp, now_ms)),
+                Ok(Some(_)) => Err(format!(
+                    "the next record of {topic}/{partition} has no timestamp"
+                )),
+                Err(error) if error.kafka_code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                    Err(format!(
+                        "it requires the Read permission on topic {topic:?}"
+                    ))
+                }
+                Err(error) => Err(error.to_string()),
+            };
+            lags.insert((topic, partition, offset), lag);
+        }
+        TimeLags(lags)
+    }
+
+    /// If the lag is unknown, its reason goes to `first_reason`, unless that has one.
+    pub fn at(&self, position: &Position, first_reason: &mut Option<String>) -> TimeLag {
+        match self.0.get(position) {
+            Some(Ok(lag)) => *lag,
+            Some(Err(reason)) => {
+                first_reason.get_or_insert_with(|| reason.clone());
+                TimeLag::Unknown
             }
-            Err(error) => error.to_string(),
-        };
-        first_reason.get_or_insert(reason);
-        TimeLag::Unknown
-    });
-    let lags = lags.collect();
-    (lags, first_reason)
+            None => TimeLag::Unknown,
+        }
+    }
 }
 
 pub(super) fn warning(group: &str, reason: &str) -> String {

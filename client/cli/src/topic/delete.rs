@@ -4,6 +4,7 @@
 //! one topic does not exist, or is internal without `--allow-internal`, nothing is deleted.
 
 use clap::Args;
+use futures_util::StreamExt;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, ExitSummary, Failure};
 use logctl_common::output::{Printable, Table, or_dash};
@@ -136,10 +137,16 @@ type GroupTopics = (String, Vec<String>);
 
 /// Lists the topics of all groups. `None` if any request fails.
 async fn list_group_topics(admin: &Admin) -> Option<Vec<GroupTopics>> {
+    let groups = admin.list_groups().await.ok()?;
+    let ids: Vec<String> = groups.into_iter().map(|group| group.id).collect();
+    let mut responses = admin.list_offsets_of_groups(&ids);
     let mut readers = Vec::new();
-    for group in admin.list_groups().await.ok()? {
-        let committed = admin.list_group_offsets(&group.id).await.ok()?;
-        readers.push((group.id, committed.into_iter().map(|at| at.topic).collect()));
+    for id in &ids {
+        let committed = responses.next().await?.ok()?;
+        readers.push((
+            id.clone(),
+            committed.into_iter().map(|at| at.topic).collect(),
+        ));
     }
     Some(readers)
 }

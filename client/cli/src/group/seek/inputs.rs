@@ -10,8 +10,8 @@ use logd_client_core::{Admin, OffsetAt};
 use logd_client_tools::inspect::destination::Destination;
 use logd_client_tools::inspect::reset::{OffsetRange, PartitionReset, ResetTarget};
 
-use super::super::describe;
 use super::super::partition_filter::PartitionFilter;
+use super::super::query;
 use super::offsets_file::Offsets;
 
 type Partitions = BTreeSet<(String, i32)>;
@@ -53,7 +53,7 @@ pub async fn require_committed(admin: &Admin, group: &str) -> Result<Offsets, Fa
 
 async fn no_offsets_failure(admin: &Admin, group: &str) -> Result<Failure, Failure> {
     if admin.describe_group(group).await?.state == "Dead" {
-        return Ok(describe::unknown_group(admin, group).await);
+        return Ok(query::unknown_group(admin, group).await);
     }
     let message = format!("group {group:?} has no committed offsets");
     Ok(Failure::not_found(message).hint("select the topics to set offsets for with --topic TOPIC"))
