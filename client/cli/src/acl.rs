@@ -8,7 +8,7 @@ use logctl_common::confirm;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Printable, Table, count};
-use logd_client_core::{Acl, Operation, ResourceKind};
+use logd_client_core::{Acl, Operation, ResourceKind, raw};
 use logd_client_tools::principal::without_stray_space;
 use serde::Serialize;
 
@@ -480,9 +480,17 @@ async fn add(context: &Context, acls: Vec<Acl>) -> Result<Exit, Failure> {
         ));
     }
     let admin = context.connect().await?.admin();
-    admin.create_acls(&acls).await?;
+    let created = admin.create_acls(&acls).await;
+    created.inspect_err(|_| warn_of_partial_change(context, &acls))?;
     context.out.show(&AclList::new(&acls))?;
     Ok(Exit::Done)
+}
+
+fn warn_of_partial_change(context: &Context, acls: &[Acl]) {
+    if acls.len() > raw::ACLS_PER_REQUEST {
+        let text = "the change takes several requests, and may be partly made; run the command again to continue";
+        context.out.warn(text);
+    }
 }
 
 async fn delete(
@@ -512,7 +520,8 @@ async fn delete(
         context.out.note("nothing was deleted");
         return Ok(Exit::Failed);
     }
-    context.connect().await?.admin().delete_acls(&found).await?;
+    let deleted = context.connect().await?.admin().delete_acls(&found).await;
+    deleted.inspect_err(|_| warn_of_partial_change(context, &found))?;
     context.out.show(&shown)?;
     let many = count(found.len() as u64, "ACL");
     context.out.note(&format!("deleted {many}"));

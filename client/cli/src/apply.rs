@@ -10,7 +10,7 @@ use clap::Args;
 use logctl_common::confirm;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::{Format, Printable, Table};
+use logctl_common::output::{Format, Printable, Table, count};
 use logctl_common::registry::RegistryOptions;
 use logd_client_tools::resources::{self, Action, Change, LoadError, Mode, PlanError, Problem};
 use logd_client_tools::resources::{Resources, Summary};
@@ -67,17 +67,41 @@ struct ApplyReport {
     /// Whether the listed changes were made.
     applied: bool,
     changes: Vec<Summary>,
+    /// The changes of the step that failed. They may still have been made, or some of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failed: Vec<Summary>,
+    /// The changes after that step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_attempted: Vec<Summary>,
+}
+
+fn summaries(steps: &[Step<'_>]) -> Vec<Summary> {
+    let changes = steps.iter().flat_map(|step| match step {
+        Step::Resource(change) => change.summaries(),
+        Step::ReplicationFactor(change) => vec![change.summary()],
+        Step::Subject(_, summary) => vec![summary.clone()],
+    });
+    changes.collect()
 }
 
 impl ApplyReport {
     fn new(steps: &[Step<'_>], applied: bool) -> ApplyReport {
-        let changes = steps.iter().flat_map(|step| match step {
-            Step::Resource(change) => change.summaries(),
-            Step::ReplicationFactor(change) => vec![change.summary()],
-            Step::Subject(_, summary) => vec![summary.clone()],
-        });
-        let changes = changes.collect();
-        ApplyReport { applied, changes }
+        ApplyReport {
+            applied,
+            changes: summaries(steps),
+            failed: Vec::new(),
+            not_attempted: Vec::new(),
+        }
+    }
+
+    /// The report after the step at index `failed` has failed.
+    fn stopped(steps: &[Step<'_>], failed: usize) -> ApplyReport {
+        ApplyReport {
+            applied: true,
+            changes: summaries(&steps[..failed]),
+            failed: summaries(&steps[failed..=failed]),
+            not_attempted: summaries(&steps[failed + 1..]),
+        }
     }
 
     fn has(&self, action: impl Fn(Action) -> bool) -> bool {
@@ -200,11 +224,15 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         };
         if let Err(failure) = result {
             // The error matters more than a closed stdout.
-            let completed = ApplyReport::new(&steps[..done], true);
-            context.out.show(&completed).ok();
-            context
-                .out
-                .warn("stopped before the remaining changes; run the command again to continue");
+            let report = ApplyReport::stopped(&steps, done);
+            context.out.show(&report).ok();
+            context.out.warn(&format!(
+                "stopped with {} made, {} failed and {} not attempted; a failed change may still have taken effect; \
+                 run the command again to continue",
+                count(report.changes.len() as u64, "change"),
+                report.failed.len(),
+                report.not_attempted.len()
+            ));
             return Err(failure);
         }
     }

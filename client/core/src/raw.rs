@@ -14,6 +14,7 @@ use crate::{
     OffsetAt, Quota, RetryPolicy,
 };
 
+pub use crate::admin::acls::{ACLS_PER_REQUEST, split_acl_creation, split_acl_deletion};
 pub use crate::producer::DELIVERY_TIMEOUT;
 
 /// The metadata of some topics, or of all, from two brokers. It also refreshes the client's cache.

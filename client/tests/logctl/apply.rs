@@ -1,12 +1,19 @@
 //! `logctl apply` and `logctl export`, and `resources.file` on a secured broker.
 
 use std::fs;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use logd_proto::api::served::Request;
+use logd_proto::messages::create_acls_response::AclCreationResult;
+use logd_proto::messages::{CreateAclsResponse, DescribeAclsResponse};
+use logd_proto::{ErrorCode, message};
 use serde_json::{Value, json};
 
 use crate::authorization::{ADMIN, PASSWORD, SecuredBroker};
 use crate::broker::Broker;
+use crate::ca;
 use crate::command_output::CommandOutput;
+use crate::stub::{Stub, StubAction};
 
 const FILE: &str = r#"
 [[topics]]
@@ -194,4 +201,59 @@ fn an_export_keeps_every_acl_and_tells_the_default_quota_from_a_user_named_like_
         created
     );
     broker.run(ADMIN, "apply r.toml --prune --diff").code(0);
+}
+
+/// A file that allows one user to read `count` topics.
+fn many_acls(count: usize) -> String {
+    let names = Vec::from_iter((0..count).map(|number| format!("'t{number}'")));
+    let entry = "principal = 'User:a', operations = ['read'], resource = 'topic'";
+    format!("acls = [{{ {entry}, names = [{}] }}]\n", names.join(","))
+}
+
+#[test]
+fn a_failed_piece_is_reported_between_the_made_and_the_unattempted_ones() {
+    let requests = AtomicUsize::new(0);
+    let broker = Stub::start(move |request, _| match request {
+        Request::DescribeAcls(_) => StubAction::Respond(DescribeAclsResponse::default().into()),
+        Request::CreateAcls(request) => {
+            let code = match requests.fetch_add(1, Ordering::SeqCst) {
+                0 => ErrorCode::None,
+                _ => ErrorCode::PolicyViolation,
+            };
+            let result = message!(AclCreationResult {
+                error_code: code.code()
+            });
+            let results = vec![result; request.creations.len()];
+            StubAction::Respond(message!(CreateAclsResponse { results }).into())
+        }
+        _ => StubAction::Default,
+    });
+    let home = tempfile::tempdir().expect("a directory");
+    fs::write(home.path().join("r.toml"), many_acls(2_500)).expect("a file");
+    let line = format!(
+        "apply r.toml -o json --timeout 2m --brokers {}",
+        broker.address
+    );
+    let ended = ca::run(home.path(), &Vec::from_iter(line.split(' ')));
+    let counts = "1000 changes made, 1000 failed and 500 not attempted";
+    let report = ended.code(1).says(counts).says("POLICY_VIOLATION").json();
+    let length = |key: &str| report[key].as_array().map_or(0, Vec::len);
+    assert_eq!(
+        ["changes", "failed", "not_attempted"].map(length),
+        [1_000, 1_000, 500]
+    );
+}
+
+#[test]
+fn many_acls_are_created_and_pruned_in_pieces() {
+    let broker = SecuredBroker::start();
+    write(&broker, "r.toml", &many_acls(2_500));
+    assert_eq!(
+        changes(broker.run(ADMIN, "apply r.toml").code(0)).len(),
+        2_500
+    );
+    broker.run(ADMIN, "apply r.toml --diff").code(0);
+    write(&broker, "r.toml", "acls = []");
+    broker.admin("apply r.toml --prune --yes");
+    assert_eq!(broker.admin("acl list"), json!([]));
 }

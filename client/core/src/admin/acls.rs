@@ -80,6 +80,9 @@ const ALLOW: i8 = 3;
 /// The name of the cluster resource.
 const CLUSTER: &str = "kafka-cluster";
 
+/// At most about 2 MiB, and short work even for a broker that compares each deletion with all its ACLs.
+pub const ACLS_PER_REQUEST: usize = 1_000;
+
 /// An ACL binding: allows or denies a principal one operation on a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -179,9 +182,19 @@ impl Admin {
 
     /// Creates ACLs. An ACL that already exists is not an error.
     ///
+    /// More than 1,000 take several requests, in an order in which no allow takes effect before a deny that limits it.
+    ///
     /// # Errors
-    /// Returns the broker's error for the first rejected ACL; the accepted ones are still created.
+    /// Returns the broker's error for the first rejected ACL, and sends no further request. The accepted ones are still
+    /// created.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), AdminError> {
+        for piece in split_acl_creation(acls) {
+            self.create_acls_at_once(&piece).await?;
+        }
+        Ok(())
+    }
+
+    async fn create_acls_at_once(&self, acls: &[Acl]) -> Result<(), AdminError> {
         let creations = acls.iter().map(|acl| {
             message!(AclCreation {
                 resource_type: acl.kind as i8,
@@ -209,9 +222,19 @@ impl Admin {
 
     /// Deletes exactly these ACLs. An ACL that does not exist is not an error.
     ///
+    /// More than 1,000 take several requests, in an order in which no deny is deleted before an allow that it limits.
+    ///
     /// # Errors
-    /// Returns the broker's error for the first rejected deletion.
+    /// Returns the broker's error for the first rejected deletion, and sends no further request. The accepted ones are
+    /// still deleted.
     pub async fn delete_acls(&self, acls: &[Acl]) -> Result<(), AdminError> {
+        for piece in split_acl_deletion(acls) {
+            self.delete_acls_at_once(&piece).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_acls_at_once(&self, acls: &[Acl]) -> Result<(), AdminError> {
         let filters = acls.iter().map(|acl| {
             message!(DeleteAclsFilter {
                 resource_type_filter: acl.kind as i8,
@@ -236,6 +259,39 @@ impl Admin {
         };
         self.cluster.retrying(delete).await
     }
+}
+
+/// The ACLs of each request that creates these, in order: denies come before the allows that they limit.
+pub fn split_acl_creation(acls: &[Acl]) -> Vec<Vec<Acl>> {
+    split(acls, false)
+}
+
+/// The ACLs of each request that deletes these, in order: allows go before the denies that limit them.
+pub fn split_acl_deletion(acls: &[Acl]) -> Vec<Vec<Acl>> {
+    split(acls, true)
+}
+
+/// The ACLs on the cluster decide whether the caller may continue, and any first one ends
+/// `allow.everyone.if.no.acl.found` there. So they come last, and those that grant Alter stay next to the denies.
+fn split(acls: &[Acl], is_deletion: bool) -> Vec<Vec<Acl>> {
+    if acls.len() <= ACLS_PER_REQUEST {
+        return vec![acls.to_vec()];
+    }
+    let is_on_cluster = |acl: &Acl| acl.kind == ResourceKind::Cluster;
+    let (on_cluster, others): (Vec<Acl>, Vec<Acl>) = acls.iter().cloned().partition(is_on_cluster);
+    let mut pieces: Vec<Vec<Acl>> = Vec::new();
+    for mut part in [others, on_cluster] {
+        part.sort_by_key(|acl| {
+            let covers_alter = matches!(acl.operation, Operation::Alter | Operation::All);
+            (acl.allowed, !covers_alter)
+        });
+        let first = pieces.len();
+        pieces.extend(part.chunks(ACLS_PER_REQUEST).map(<[Acl]>::to_vec));
+        if is_deletion {
+            pieces[first..].reverse();
+        }
+    }
+    pieces
 }
 
 fn known_acls(resources: &[DescribeAclsResource], omitted: &mut Vec<String>) -> Vec<Acl> {
@@ -297,6 +353,33 @@ mod tests {
         let mut omitted = Vec::new();
         let known = known_acls(&[resource], &mut omitted);
         assert_eq!((known.len(), omitted.len()), (14, 1));
+    }
+
+    #[test]
+    fn many_acls_are_split_in_a_safe_order() {
+        let mut acls = Vec::new();
+        for kind in [ResourceKind::Cluster, ResourceKind::Topic] {
+            let allow = |user, operation| Acl::allow(&format!("User:{user}"), operation, kind, "t");
+            acls.extend((0..1_500).map(|user| allow(user, Operation::Describe)));
+            acls.extend([
+                allow(0, Operation::Alter),
+                allow(0, Operation::Read).denied(),
+            ]);
+        }
+        assert_eq!(split_acl_creation(&acls[..1_000]), [&acls[..1_000]]);
+        let mut pieces = split_acl_creation(&acls);
+        assert_eq!(
+            Vec::from_iter(pieces.iter().map(Vec::len)),
+            [1_000, 502, 1_000, 502]
+        );
+        for (piece, kind) in [(0, ResourceKind::Topic), (2, ResourceKind::Cluster)] {
+            let (first, second) = (&pieces[piece][0], &pieces[piece][1]);
+            assert_eq!((first.kind, first.allowed), (kind, false));
+            assert_eq!(second.operation, Operation::Alter);
+        }
+        pieces.swap(0, 1);
+        pieces.swap(2, 3);
+        assert_eq!(split_acl_deletion(&acls), pieces);
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub enum Change {
         action: Action,
     },
     DeleteUser(String),
-    /// One request, so that an allow never takes effect before the deny that limits it.
+    /// One request. A plan orders these so that an allow never takes effect before the deny that limits it.
     CreateAcls(Vec<Acl>),
     DeleteAcls(Vec<Acl>),
     /// Replaces all limits of an entity. A quota that does not exist is one without limits.

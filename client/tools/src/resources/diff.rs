@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use logd_client_core::{Acl, Quota, ResourceKind};
+use logd_client_core::{Acl, Quota, ResourceKind, raw};
 use logd_proto::scram::Mechanism;
 
 use super::change::{Action, Change};
@@ -41,9 +41,9 @@ pub(super) fn diff(file: &Resources, cluster: &Snapshot, prune: bool) -> (Plan, 
     let existing_acls = &existing_acls.unwrap_or_default();
     if let Some(acls) = &declared_acls {
         let missing = acls.difference(existing_acls);
-        let (first, rest): (Vec<_>, Vec<_>) = missing.partition(|acl| must_be_created_first(acl));
-        planner.acls(Change::CreateAcls, first.into_iter());
-        planner.acls(Change::CreateAcls, rest.into_iter());
+        let (first, rest): (Vec<_>, Vec<_>) = missing.cloned().partition(must_be_created_first);
+        planner.acls(Change::CreateAcls, raw::split_acl_creation(&first));
+        planner.acls(Change::CreateAcls, raw::split_acl_creation(&rest));
     }
     for quota in file.quotas.iter().flatten() {
         planner.quota(quota);
@@ -150,11 +150,10 @@ impl Planner<'_> {
         }
     }
 
-    fn acls<'a>(&mut self, change: fn(Vec<Acl>) -> Change, acls: impl Iterator<Item = &'a Acl>) {
-        let acls: Vec<Acl> = acls.cloned().collect();
-        if !acls.is_empty() {
-            self.plan.changes.push(change(acls));
-        }
+    /// Each request is a change of its own, so that a report can tell which were made.
+    fn acls(&mut self, change: fn(Vec<Acl>) -> Change, requests: Vec<Vec<Acl>>) {
+        let requests = requests.into_iter().filter(|acls| !acls.is_empty());
+        self.plan.changes.extend(requests.map(change));
     }
 
     fn quota(&mut self, desired: &Quota) {
@@ -251,15 +250,16 @@ impl Planner<'_> {
     fn prune_acls<'a>(&mut self, undeclared: impl Iterator<Item = &'a Acl>) {
         let caller = self.cluster.caller.as_ref();
         let caller = caller.map(|name| format!("User:{name}"));
-        let (own, others): (Vec<_>, Vec<_>) =
-            undeclared.partition(|acl| Some(&acl.principal) == caller.as_ref());
+        let (own, others): (Vec<Acl>, Vec<Acl>) = undeclared
+            .cloned()
+            .partition(|acl| Some(&acl.principal) == caller.as_ref());
         if let Some(acl) = own.first() {
             self.plan.warnings.push(format!(
                 "ACLs of {:?} that are not in the file are kept: you are logged in as it",
                 acl.principal
             ));
         }
-        self.acls(Change::DeleteAcls, others.into_iter());
+        self.acls(Change::DeleteAcls, raw::split_acl_deletion(&others));
     }
 }
 
