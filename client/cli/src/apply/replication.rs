@@ -25,7 +25,8 @@ pub(super) async fn extract(
     };
     let existing = admin.list_topics().await?;
     let changes = declared.iter_mut().filter_map(|entry| {
-        let topic = existing.iter().find(|t| t.name == entry.value.name)?;
+        let at = existing.binary_search_by(|topic| topic.name.cmp(&entry.value.name));
+        let topic = existing.get(at.ok()?)?;
         // A partition that is being reassigned lists both its old and its new replicas.
         let from = topic.partitions.iter().map(|p| p.replicas.len()).min()? as u32;
         let to = entry

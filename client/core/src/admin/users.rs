@@ -13,6 +13,7 @@ use logd_proto::message;
 use logd_proto::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
+use logd_proto::messages::describe_user_scram_credentials_request::UserName;
 use logd_proto::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use logd_proto::scram::{Mechanism, SaltedPassword};
 
@@ -76,8 +77,9 @@ impl Admin {
     /// # Errors
     /// Returns [`ErrorCode::ResourceNotFound`](crate::ErrorCode::ResourceNotFound) if the user does not exist.
     pub async fn delete_user(&self, name: &str) -> Result<(), AdminError> {
-        let known = self.list_users().await?;
-        let known = known.into_iter().find(|user| user.name == name);
+        let requested = vec![message!(UserName { name: name.into() })];
+        let mut known = self.describe_users(requested).await?;
+        let known = known.pop().filter(|user| !user.mechanisms.is_empty());
         // For an unknown user, one deletion is still sent, so that the broker reports the error.
         let mechanisms = known.map_or(vec![Mechanism::Sha512], |user| user.mechanisms);
         for mechanism in mechanisms {
@@ -115,9 +117,12 @@ impl Admin {
     /// Fails if no broker responds or the client is not authorized.
     pub async fn list_users(&self) -> Result<Vec<UserListing>, AdminError> {
         // All users. Kafka 3.9 never answers a request with a null list if it denies access.
-        let request = message!(DescribeUserScramCredentialsRequest {
-            users: Some(Vec::new())
-        });
+        self.describe_users(Vec::new()).await
+    }
+
+    /// A requested user who does not exist is listed without mechanisms.
+    async fn describe_users(&self, names: Vec<UserName>) -> Result<Vec<UserListing>, AdminError> {
+        let request = message!(DescribeUserScramCredentialsRequest { users: Some(names) });
         let attempt = || async {
             let response = self.cluster.call_any(&request, max_version::NEWEST).await?;
             let error_message = response.error_message.as_deref();

@@ -1,4 +1,4 @@
-//! A change that was applied although its response was lost is not an error.
+//! The requests of the admin client. A change that was applied although its response was lost is not an error.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,7 +7,10 @@ use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
 use logd_proto::messages::create_topics_response::CreatableTopicResult;
 use logd_proto::messages::delete_topics_response::DeletableTopicResult;
-use logd_proto::messages::{CreateTopicsResponse, DeleteTopicsResponse};
+use logd_proto::messages::{
+    AlterUserScramCredentialsResponse, CreateTopicsResponse, DeleteTopicsResponse,
+    DescribeUserScramCredentialsResponse,
+};
 
 use crate::answers::builder;
 use crate::answers::stub::{Stub, StubAction};
@@ -58,4 +61,32 @@ async fn a_topic_is_created_or_deleted_although_the_first_response_was_lost() {
     let admin = builder(&broker_losing_first_response()).build().admin();
     admin.delete_topic("t").await.expect("it was deleted");
     admin.delete_topic("t").await.expect_err("it is not there");
+}
+
+#[tokio::test]
+async fn deleting_a_user_does_not_list_all_users() {
+    let broker = Stub::start(|request, _| {
+        let response: Response = match request {
+            Request::DescribeUserScramCredentials(request) => {
+                let is_for_one = request.users.iter().flatten().count() == 1;
+                let code = if is_for_one {
+                    ErrorCode::None
+                } else {
+                    ErrorCode::InvalidRequest
+                };
+                message!(DescribeUserScramCredentialsResponse {
+                    error_code: code.code()
+                })
+                .into()
+            }
+            Request::AlterUserScramCredentials(_) => message!(AlterUserScramCredentialsResponse {
+                results: vec![Default::default()]
+            })
+            .into(),
+            _ => return StubAction::Default,
+        };
+        StubAction::Respond(response)
+    });
+    let admin = builder(&broker).build().admin();
+    admin.delete_user("ann").await.expect("it was deleted");
 }
