@@ -3,7 +3,10 @@
 use crate::common::requests::{ask, described};
 use crate::common::{Broker, LOG, PATIENCE, free_addresses, until, until_seen};
 use logd_client::{Admin, Client};
+use logd_proto::limits::USERS_MAX;
 use logd_proto::message;
+use logd_proto::messages::AlterUserScramCredentialsRequest;
+use logd_proto::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use logd_proto::messages::{MetadataRequest, metadata_request::MetadataRequestTopic};
 use std::net::SocketAddr;
 use std::process::Command;
@@ -134,7 +137,7 @@ async fn the_file_leaves_existing_topics() {
 }
 
 #[tokio::test]
-async fn a_change_that_is_always_refused_ends_the_retries_until_the_next_start() {
+async fn nothing_is_applied_of_a_file_beyond_a_limit() {
     // One more than a cluster takes.
     let names: Vec<String> = (0..=50_000).map(|n| format!("t{n}")).collect();
     let fixture = Fixture::new(&format!(
@@ -144,15 +147,45 @@ async fn a_change_that_is_always_refused_ends_the_retries_until_the_next_start()
     let mut environment = fixture.environment();
     environment.push(("LOGD_AUTH__ACLS", "log".to_owned()));
     let mut broker = Broker::start_with(&environment);
-    fixture.until_logged("resources.file is partly applied", 1);
-    assert!(fixture.log().contains("the limit of 50000 ACLs"));
-    assert_eq!(replication_factors(&admin(broker.kafka)).await.len(), 1);
+    fixture.until_logged("the limit on ACLs per cluster is 50000", 1);
+    assert!(replication_factors(&admin(broker.kafka)).await.is_empty());
 
     let corrected = "topics = [{ name = 'a' }, { name = 'b' }]";
     std::fs::write(fixture.path("resources.toml"), corrected).expect("a file");
     broker.kill_and_restart();
     fixture.until_logged("resources.file is applied", 1);
     assert_eq!(replication_factors(&admin(broker.kafka)).await.len(), 2);
+}
+
+/// The plan counts a new user once, and the command that creates it counts each of its two mechanisms.
+#[tokio::test]
+async fn a_change_that_is_always_refused_ends_the_retries() {
+    let mut broker = Broker::start();
+    let mut socket = broker.connect().await;
+    for numbers in Vec::from_iter(1..USERS_MAX).chunks(1_000) {
+        let upsertions = numbers.iter().map(|number| {
+            message!(ScramCredentialUpsertion {
+                name: format!("u{number}").into(),
+                mechanism: 1,
+                iterations: 4_096,
+                salt: vec![1; 16].into(),
+                salted_password: vec![2; 32].into()
+            })
+        });
+        let request = message!(AlterUserScramCredentialsRequest {
+            upsertions: upsertions.collect()
+        });
+        let results = ask(&mut socket, &request, 0).await.results;
+        assert!(results.iter().all(|result| result.error_code == 0));
+    }
+
+    let fixture = Fixture::new(
+        "topics = [{ name = 'a' }]\nusers = [{ name = 'ann', password_file = 'password' }]",
+    );
+    broker.set_all(&fixture.environment());
+    broker.kill_and_restart();
+    fixture.until_logged("resources.file is partly applied", 1);
+    assert_eq!(replication_factors(&admin(broker.kafka)).await.len(), 1);
 }
 
 #[test]

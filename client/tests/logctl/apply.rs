@@ -257,3 +257,13 @@ fn many_acls_are_created_and_pruned_in_pieces() {
     broker.admin("apply r.toml --prune --yes");
     assert_eq!(broker.admin("acl list"), json!([]));
 }
+
+#[test]
+fn a_file_beyond_a_limit_changes_nothing() {
+    let broker = SecuredBroker::start();
+    let file = many_acls(logd_proto::limits::ACLS_MAX + 1) + "[[topics]]\nname = 'first'";
+    write(&broker, "r.toml", &file);
+    let ended = broker.run(ADMIN, "apply r.toml");
+    ended.code(1).says("the limit on ACLs per cluster is 50000");
+    broker.run(ADMIN, "topic describe first").code(3);
+}

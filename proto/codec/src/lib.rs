@@ -35,6 +35,7 @@ pub mod assignor;
 pub mod collect;
 pub mod consumer_group_records;
 pub mod consumer_protocol;
+pub mod limits;
 pub mod offsets_topic;
 pub mod pem;
 pub mod scram;

@@ -136,8 +136,7 @@ pub enum AclMistake {
 /// The name of the only resource of kind [`Kind::Cluster`].
 pub const CLUSTER: &str = "kafka-cluster";
 
-/// Names and principals are as long at most. Subjects of certificates are the longest that is common.
-pub const NAME_BYTES_MAX: usize = 1_024;
+pub use logd_proto::limits::ACL_NAME_BYTES_MAX as NAME_BYTES_MAX;
 
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

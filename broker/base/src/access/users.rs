@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;
 
-/// The longest name or salt: each snapshot of the metadata has all of them.
-pub const USER_BYTES_MAX: usize = 1_024;
+pub use logd_proto::limits::USER_BYTES_MAX;
 
 /// A user's keys for one mechanism, as the metadata log has them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

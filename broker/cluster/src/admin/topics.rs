@@ -26,6 +26,7 @@ use logd_base::text::plural;
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
+use logd_proto::limits::TOPIC_NAME_MAX;
 use logd_replication::partition::{PartitionRegistry, epoch_of};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -33,8 +34,7 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 use tracing::info;
 
-/// Partitions of one topic: a typing error must not create a million groups.
-pub(super) const PARTITIONS_PER_TOPIC_MAX: i32 = 10_000;
+pub(super) use logd_proto::limits::PARTITIONS_PER_TOPIC_MAX;
 
 /// Partitions that one request may create, as in Kafka: each is a group with its tasks and files.
 pub(super) const PARTITIONS_PER_REQUEST_MAX: i32 = 10_000;
@@ -214,8 +214,8 @@ fn check_name(name: &str) -> Result<(), CreateTopicError> {
         "it is empty".to_owned()
     } else if name == "." || name == ".." {
         format!("it is '{name}'")
-    } else if length > 249 {
-        format!("it has {length} characters, at most 249 are allowed")
+    } else if length > TOPIC_NAME_MAX {
+        format!("it has {length} characters, at most {TOPIC_NAME_MAX} are allowed")
     } else if let Some(c) = name.chars().find(|c| !legal(*c)) {
         format!("it contains {c:?}; legal are ASCII letters and digits, '.', '_' and '-'")
     } else {

@@ -5,11 +5,7 @@ use super::state::ClusterState;
 use logd_base::access::{AccessKeyChange, Acl, QuotaChange, UserChange};
 use std::sync::Arc;
 
-/// Limits on ACLs, users and quotas, which every metadata snapshot contains. They are part of the format:
-/// brokers with different limits would reach different states.
-pub const ACLS_MAX: usize = 50_000;
-pub const USERS_MAX: usize = 50_000;
-pub const QUOTAS_MAX: usize = 50_000;
+pub use logd_proto::limits::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 
 pub(super) fn alter_acls(state: &mut ClusterState, add: Vec<Acl>, remove: &[Acl]) -> Answer {
     let new = add.iter().filter(|acl| !state.acls.contains(acl)).count();

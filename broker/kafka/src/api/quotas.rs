@@ -22,8 +22,7 @@ const USER: &str = "user";
 const CLIENT: &str = "client-id";
 const IP: &str = "ip";
 
-/// Beyond this a double does not hold every whole number.
-const LIMIT_MAX: f64 = 9e15;
+const LIMIT_MAX: f64 = logd_proto::limits::QUOTA_VALUE_MAX;
 
 pub fn describe(
     services: &Services,

@@ -75,7 +75,7 @@ fn must_be_created_first(acl: &Acl) -> bool {
 }
 
 /// Brokers compare hosts as addresses, so deleting one spelling of an ACL would delete the declared one too.
-fn with_canonical_hosts(acls: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+pub(super) fn with_canonical_hosts(acls: &BTreeSet<Acl>) -> BTreeSet<Acl> {
     let canonical = |mut acl: Acl| {
         if let Ok(address) = acl.host.parse::<IpAddr>() {
             acl.host = address.to_canonical().to_string();

@@ -7,6 +7,9 @@ use std::net::IpAddr;
 
 use logd_client_core::{Acl, Operation, Quota, QuotaRate, ResourceKind};
 use logd_proto::address::IpRange;
+use logd_proto::limits::{
+    ACL_NAME_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_MAX, USER_BYTES_MAX,
+};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use toml::{Spanned, Table, Value};
@@ -29,9 +32,7 @@ const COMPATIBILITY_LEVELS: [&str; 7] = [
     "FULL_TRANSITIVE",
 ];
 
-// The brokers' limits, checked here so that a file is not rejected halfway.
-const TOPIC_NAME_MAX: usize = 249;
-const PARTITIONS_MAX: i32 = 10_000;
+/// The longest name in a quota or of a subject.
 const NAME_BYTES_MAX: usize = 1_024;
 
 /// Where a user's password is kept.
@@ -202,9 +203,9 @@ fn require(condition: bool, message: impl Into<String>) -> Result<(), String> {
     condition.then_some(()).ok_or_else(|| message.into())
 }
 
-fn check_length(key: &str, name: &str) -> Result<(), String> {
-    let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len());
-    require(is_valid, format!("{key} needs 1 to {NAME_BYTES_MAX} bytes"))
+fn check_length(key: &str, name: &str, limit: usize) -> Result<(), String> {
+    let is_valid = (1..=limit).contains(&name.len());
+    require(is_valid, format!("{key} needs 1 to {limit} bytes"))
 }
 
 fn topic(entry: TopicEntry) -> Result<Topic, String> {
@@ -220,8 +221,8 @@ fn topic(entry: TopicEntry) -> Result<Topic, String> {
     )?;
     let partitions = entry.partitions;
     require(
-        partitions.is_none_or(|count| (1..=PARTITIONS_MAX).contains(&count)),
-        format!("partitions must be from 1 to {PARTITIONS_MAX}"),
+        partitions.is_none_or(|count| (1..=PARTITIONS_PER_TOPIC_MAX).contains(&count)),
+        format!("partitions must be from 1 to {PARTITIONS_PER_TOPIC_MAX}"),
     )?;
     let replication_factor = entry.replication_factor;
     require(
@@ -264,7 +265,7 @@ fn flatten_config(
 }
 
 fn user(entry: UserEntry, passwords: PasswordReader<'_>) -> Result<User, String> {
-    check_length("a user's name", &entry.name)?;
+    check_length("a user's name", &entry.name, USER_BYTES_MAX)?;
     require(
         entry.password.is_none(),
         "a password cannot be written in this file; use password_file or password_env",
@@ -306,7 +307,7 @@ fn variant<T: Copy>(
 
 fn acls(entry: AclEntry) -> Result<BTreeSet<Acl>, String> {
     let principal = entry.principal;
-    check_length("principal", &principal)?;
+    check_length("principal", &principal, ACL_NAME_BYTES_MAX)?;
     require(
         principal.starts_with("User:") && principal != "User:",
         format!("invalid principal {principal:?}; write User:NAME"),
@@ -349,7 +350,7 @@ fn acls(entry: AclEntry) -> Result<BTreeSet<Acl>, String> {
                     acl.name.clone_from(name);
                 }
             }
-            check_length("a resource name", &acl.name)?;
+            check_length("a resource name", &acl.name, ACL_NAME_BYTES_MAX)?;
             acls.insert(acl);
         }
     }
@@ -366,7 +367,7 @@ fn quota(entry: QuotaEntry) -> Result<Quota, String> {
     quota.connection_rate = entry.connection_rate;
 
     for name in [&quota.user, &quota.client_id].into_iter().flatten() {
-        check_length("a quota's user or client_id", name)?;
+        check_length("a quota's user or client_id", name, NAME_BYTES_MAX)?;
     }
     let is_for_address = quota.ip.is_some();
     require(
@@ -418,7 +419,7 @@ fn rate(key: &str, value: Option<f64>) -> Result<Option<QuotaRate>, String> {
 }
 
 fn subject(mut entry: Subject) -> Result<Subject, String> {
-    check_length("a subject's name", &entry.name)?;
+    check_length("a subject's name", &entry.name, NAME_BYTES_MAX)?;
     require(
         entry.file.is_some()
             || (entry.compatibility.is_some()
@@ -440,7 +441,7 @@ fn subject(mut entry: Subject) -> Result<Subject, String> {
     }
     for (index, reference) in entry.references.iter().enumerate() {
         let name = &reference.name;
-        check_length("a reference's subject", &reference.subject)?;
+        check_length("a reference's subject", &reference.subject, NAME_BYTES_MAX)?;
         require(
             reference
                 .version

@@ -2,13 +2,14 @@
 //!
 //! Shared by `logctl apply` and the broker's `resources.file`. It is not part of this crate's stable interface.
 //!
-//! Parsing (`file`), planning (`diff`) and `export` are pure. `load` reads files, and `remote` talks to the cluster.
+//! Parsing (`file`), planning (`limits`, `diff`) and `export` are pure. `load` reads files, and `remote` talks to the cluster.
 //! Subjects are only parsed here; `logctl` applies them.
 
 mod change;
 mod diff;
 mod export;
 mod file;
+mod limits;
 mod load;
 mod model;
 mod remote;

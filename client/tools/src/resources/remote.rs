@@ -11,6 +11,7 @@ use logd_proto::ErrorCode;
 use super::change::Change;
 use super::diff::{Plan, diff};
 use super::export::{Export, render};
+use super::limits;
 use super::model::{
     ExistingTopic, Password, PasswordCheck, Problem, Resources, Snapshot, Topic, quota_entity,
 };
@@ -50,6 +51,8 @@ pub enum Mode {
 pub enum PlanError {
     #[error("the file cannot be applied to this cluster:{}", Problem::list(.0))]
     Rejected(Vec<Problem>),
+    #[error("the file cannot be applied to this cluster: {}", .0.join("; "))]
+    LimitsExceeded(Vec<String>),
     #[error(transparent)]
     Admin(#[from] AdminError),
 }
@@ -57,7 +60,7 @@ pub enum PlanError {
 /// Plans the changes that make the cluster match the file, and has a broker validate those of topics.
 ///
 /// # Errors
-/// If the cluster cannot be read, or some change is impossible.
+/// If the cluster cannot be read, the result would exceed a limit, or some change is impossible.
 pub fn plan<'a>(
     admin: &'a Admin,
     file: &'a Resources,
@@ -85,6 +88,10 @@ pub fn plan<'a>(
         }
         if file.quotas.is_some() {
             read_quotas(admin, &mut cluster).await?;
+        }
+        let exceeded = limits::exceeded(file, &cluster);
+        if !exceeded.is_empty() {
+            return Err(PlanError::LimitsExceeded(exceeded));
         }
         if mode != Mode::FirstStart {
             check_passwords(admin, file, &mut cluster).await;

@@ -1,11 +1,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use logd_client_core::{Acl, Operation, Quota, ResourceKind};
+use logd_proto::limits::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 use logd_proto::scram::Mechanism;
 
 use super::diff::diff;
 use super::export::render;
 use super::file::{PasswordSource, parse};
+use super::limits::exceeded;
 use super::model::{ExistingTopic, PasswordCheck, Problem, Resources, Snapshot, quota_entity};
 
 fn parsed(text: impl AsRef<str>) -> Result<Resources, Vec<Problem>> {
@@ -293,4 +295,50 @@ fn a_space_around_a_principals_name_must_be_meant() {
         ..Snapshot::default()
     };
     assert_eq!(parsed(render(&cluster).toml).unwrap().acls, meant.acls);
+}
+
+#[test]
+fn a_file_may_reach_a_limit_but_not_exceed_it() {
+    let acl = |n: usize| {
+        Acl::allow(
+            "User:a",
+            Operation::Read,
+            ResourceKind::Topic,
+            &n.to_string(),
+        )
+    };
+    let quota = |n: usize| {
+        let quota = Quota::of(Some(&n.to_string()), None);
+        (quota_entity(&quota), quota)
+    };
+    // Each kind has one free place, and the names from "1" on exist.
+    let cluster = Snapshot {
+        acls: Some((1..ACLS_MAX).map(acl).collect()),
+        users: (1..USERS_MAX)
+            .map(|n| (n.to_string(), Vec::new()))
+            .collect(),
+        quotas: (1..QUOTAS_MAX).map(quota).collect(),
+        ..Snapshot::default()
+    };
+    let check = |text: &str| exceeded(&parsed(text).unwrap(), &cluster).concat();
+    for (kind, entry) in [
+        (
+            "ACLs",
+            "[[acls]]\nprincipal = 'User:a'\noperations = ['read']\nresource = 'topic'\nnames = ['NAME']\n",
+        ),
+        ("users", "[[users]]\nname = 'NAME'\npassword_file = 'f'\n"),
+        ("quotas", "[[quotas]]\nuser = 'NAME'\nproduce = 1\n"),
+    ] {
+        let file = |names: [&str; 2]| names.map(|name| entry.replace("NAME", name)).concat();
+        assert_eq!(check(&file(["1", "new"])), "");
+        let message = check(&file(["new", "newer"]));
+        let expected = format!(
+            "the limit on {kind} per cluster is 50000, but the cluster has 49999 and the file adds 2 "
+        );
+        assert!(message.starts_with(&expected), "{message}");
+    }
+    let two_values = check("quotas = [{ user = 'new', produce = 1, consume = 1 }]");
+    assert!(two_values.contains("each value"), "{two_values}");
+    let huge = check("quotas = [{ user = '1', mutation_rate = 1e16 }]");
+    assert!(huge.contains("value is 9000000000000000,"), "{huge}");
 }
