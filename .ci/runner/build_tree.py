@@ -192,7 +192,7 @@ class BuildTree:
         reasons = {
             "it is not known to be from this toolchain and Cargo configuration": state.key != key,
             "the machine stopped during a run": state.boot not in (None, boot_id()),
-            "the clock has gone back": any(modified > now for name, (_, modified) in outputs.items() if "/.fingerprint/" in name),
+            "the clock has gone back": any(modified > now for name, (_, modified) in outputs.items() if "/fingerprint/" in name),
             f"it exceeds {TARGET_BYTES_MAX // 10**9} GB": sum(size for size, _ in outputs.values()) > TARGET_BYTES_MAX,
         }
         if reason := next((reason for reason, applies in reasons.items() if applies), None):

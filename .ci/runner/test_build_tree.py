@@ -129,7 +129,7 @@ class BuildTreeTest(ProjectTest):
         state = self.tree.parent / "state.json"
 
         def program():
-            return next(path for path in self.tree.glob("target/release/deps/logd-*") if not path.suffix)
+            return next(path for path in self.tree.glob("target/release/build/*/*/out/logd*") if not path.suffix)
 
         def lose_power():
             program().write_bytes(b"")
