@@ -32,7 +32,7 @@ def issue_certificate(directory: pathlib.Path, *hosts: str) -> dict[str, str]:
     """A Secret as cert-manager writes it, from a new CA."""
     directory.mkdir()
     request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "90"]
-    run(*request, "-subj", f"/CN={directory.name} CA", "-keyout", "ca.key", "-out", "ca.crt", cwd=directory)
+    run(*request, "-subj", f"/CN={directory.name} CA", "-addext", "keyUsage=critical,keyCertSign", "-keyout", "ca.key", "-out", "ca.crt", cwd=directory)
     names = ",".join(f"DNS:{host}" for host in hosts)
     extensions = ["basicConstraints=CA:FALSE", "extendedKeyUsage=serverAuth,clientAuth", f"subjectAltName={names}"]
     signing = ["-CA", "ca.crt", "-CAkey", "ca.key", *(word for extension in extensions for word in ("-addext", extension))]
