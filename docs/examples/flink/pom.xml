@@ -7,7 +7,8 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <flink.version>2.2.0</flink.version>
+    <!-- The Kafka connector has no release for a later minor version. -->
+    <flink.version>2.2.1</flink.version>
   </properties>
   <dependencies>
     <dependency><groupId>org.apache.flink</groupId><artifactId>flink-clients</artifactId><version>${flink.version}</version></dependency>
@@ -21,7 +22,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.6.1</version>
+        <version>3.11.0</version>
         <configuration>
           <includeScope>runtime</includeScope>
           <outputDirectory>${flink.home}/lib</outputDirectory>
