@@ -36,7 +36,7 @@ class Pipeline:
             "plugin.path": driver.install("applications", "debezium"), "plugin.discovery": "service_load", "scheduled.rebalance.max.delay.ms": 0,
             **{f"{part}.converter": "org.apache.kafka.connect.json.JsonConverter" for part in ("key", "value")},
             **{f"{part}.storage.topic": f"connect-{part}" for part in ("config", "offset", "status")}, **worker_settings})
-        self.worker = Program(home / "worker.log", [*JAVA, "-Xmx512m", "-Dlog4j2.level=INFO", "-cp", options.tools / "newest/java/*",
+        self.worker = Program(home / "worker.log", [*JAVA, "-Xmx512m", "-Dlog4j2.level=INFO", "-cp", options.tools / "java/*",
                                                     "org.apache.kafka.connect.cli.ConnectDistributed", properties])
         cleanup.callback(self.worker.kill)
         self.consumer = Consumer(reader_settings | {"group.id": "unused", "enable.auto.commit": False, "log_level": 2})

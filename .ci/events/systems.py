@@ -31,7 +31,7 @@ KAFKA_SETTINGS = SETTINGS | {
 
 
 class KafkaNode(Kafka):
-    jvm = [*JAVA, "-Xverify:none", "-Xms256m", "-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
+    jvm = [*JAVA, "-Xms256m", "-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 
     def environment(self) -> dict[str, str]:
         return super().environment() | switched_syncs(self, self.home)
@@ -44,7 +44,7 @@ def rack_of(broker: Broker) -> str:
 
 @functools.cache
 def kafka_jars(system: str) -> pathlib.Path:
-    return tools() / "newest/java" if system == KAFKA else driver.install("zookeeper", "kafka")
+    return tools() / "java" if system == KAFKA else driver.install("zookeeper", "kafka")
 
 
 def kafka_cluster(system: str, scratch: pathlib.Path) -> Cluster:

@@ -8,7 +8,9 @@ from harness.driver import build_once, key_of
 from harness.report import DEADLINE
 
 # Short-lived or mostly idle, so the optimizing compiler costs more than it saves. The JVM would log to standard output.
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable"]
+JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable"]
+# Kafka's codecs load native libraries and use sun.misc.Unsafe. The JVM would warn of both on standard error.
+JAVA = ["java", *JVM_OPTIONS, "--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow"]
 ARCHIVED_JARS = ["kafka-clients-*.jar", "jackson-core-*.jar", "jackson-databind-*.jar"]
 
 
@@ -32,9 +34,9 @@ def java(tools: str | pathlib.Path, classes: str | pathlib.Path | None = None) -
     return [*JAVA, "-Xmx256m", f"-XX:SharedArchiveFile={archive}", "-cp", f"{jars}/*:{classes}" if classes else f"{jars}/*"]
 
 
-def compiled(tools: str | pathlib.Path, source: pathlib.Path) -> pathlib.Path:
-    """The directory with the classes of one source file."""
-    classes = pathlib.Path(tools, f"{source.stem}-{key_of([source])}")
-    javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-d", str(classes), "-cp", f"{tools}/java/*", str(source)]
+def compiled(tools: str | pathlib.Path, source: pathlib.Path, release: int = 25) -> pathlib.Path:
+    """The directory with the classes of one source file, for that release of Java."""
+    classes = pathlib.Path(tools, f"{source.stem}-{release}-{key_of([source])}")
+    javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", f"--release={release}", "-d", str(classes), "-cp", f"{tools}/java/*", str(source)]
     build_once(classes, lambda: subprocess.run(javac, timeout=5 * DEADLINE, check=True))
     return classes

@@ -25,7 +25,7 @@ class Logd(broker.Logd):
 
 class Kafka(broker.Kafka):
     def __init__(self, tools: pathlib.Path, scratch: pathlib.Path, realm: Realm, properties: Mapping[str, object], jvm: list[str]) -> None:
-        super().__init__(tools / "newest/java", scratch)
+        super().__init__(tools / "java", scratch)
         self.sasl_port, self.jvm = free_port(), [*jvm, realm.jvm_option]
         self.sasl_bootstrap, self.ready_within = f"localhost:{self.sasl_port}", 2 * self.ready_within
         self.settings = realm.broker_properties(self.port, self.sasl_port, self.controller_port) | dict(properties)

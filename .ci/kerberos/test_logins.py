@@ -70,7 +70,7 @@ def assert_refused(broker, login, cause):
 
 def test_the_table_of_names_is_kafkas(options):
     table = ROOT / "broker/base/testdata/kerberos-names.tsv"
-    oracle = [*JAVA, "-Dfile.encoding=UTF-8", "-Dstdout.encoding=UTF-8", "-cp", f"{options.tools}/newest/java/*", CI / "kerberos/ShortNames.java", table]
+    oracle = [*JAVA, "-Dstdout.encoding=UTF-8", "-cp", f"{options.tools}/java/*", CI / "kerberos/ShortNames.java", table]
     assert subprocess.check_output(oracle, timeout=DEADLINE).splitlines() == table.read_bytes().splitlines()
 
 

@@ -7,7 +7,7 @@ import os
 import pathlib
 import tempfile
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
@@ -22,7 +22,6 @@ from harness.report import DEADLINE, until
 from harness.wire import Connection
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 LINK = "old"
 ORDERS, PARTITIONS = "orders", 3
@@ -48,7 +47,7 @@ def parser(description: str | None) -> argparse.ArgumentParser:
     return result
 
 
-def retried(request: Callable[[], T]) -> T:
+def retried[T](request: Callable[[], T]) -> T:
     """Repeats a request while its broker, leader or coordinator is unavailable."""
     errors: list[Exception] = []
 
@@ -94,7 +93,7 @@ class Kafka(brokers.Kafka):
     jvm = [*JAVA, "-Xmx512m", "-Dlog4j2.level=WARN"]
 
     def __init__(self, options: argparse.Namespace, cleanup: contextlib.ExitStack, settings: Mapping[str, object] = FAST_KAFKA) -> None:
-        super().__init__(options.tools / "newest/java", options.scratch, dict(settings), auto_create=False)
+        super().__init__(options.tools / "java", options.scratch, dict(settings), auto_create=False)
         cleanup.callback(self.kill)
 
     def join(self, controller: brokers.Kafka, node_id: int) -> None:

@@ -2,7 +2,6 @@
 
 import collections
 import contextlib
-import dataclasses
 
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import NewPartitions
@@ -11,7 +10,7 @@ from harness import driver
 from harness.agents import Tools, b64
 from harness.background import Background
 from harness.continuous.client import Client, Record, Writer
-from harness.continuous.libraries import LIBRARIES, java_client
+from harness.continuous.libraries import LIBRARIES
 from harness.report import DEADLINE, Report, until
 from harness.wire import batch
 from migration import logs
@@ -20,7 +19,6 @@ from zookeeper.servers import run_steps
 
 TIMED_OUT = 5  # logctl's exit status
 BALANCES, PAYMENTS, CLICKS, INVOICES = "balances", "payments", "clicks", "invoices"
-NEWEST_JAVA = dataclasses.replace(LIBRARIES["java"], command=lambda: java_client("newest"))
 HISTORY = {"codecs": logs.write_codecs, "trimmed": logs.write_trimmed, "compacted": logs.write_compacted}
 TOPICS = [*HISTORY, ORDERS, BALANCES, PAYMENTS, CLICKS, INVOICES]
 # The client, the strategy, and whether the group waits for its last commit to be copied before it starts on logd.
@@ -62,7 +60,7 @@ class Scenario:
     def __init__(self, options, cleanup):
         self.options, self.cleanup = options, cleanup
         self.source, self.target = start_both(options, cleanup)
-        self.tools = {"java": Tools(options.tools / "newest", options.scratch), "confluent-kafka": Tools(options.tools, options.scratch)}
+        self.tools = Tools(options.tools, options.scratch)
         # Each list has the client of Kafka, and later that of logd.
         self.java, self.idempotent, self.balances, self.transactional, self.unacknowledged = [], [], [], [], []
         self.members = collections.defaultdict(list)
@@ -83,7 +81,7 @@ class Scenario:
             return {"key": f"{prefix}.{number // 5}"} | ({} if number % 7 else {"value": ""})
 
         gzip, lz4 = {"compression.type": "gzip", "max.block.ms": 900_000}, {"compression.type": "lz4"}
-        self.java.append(self.start_writer(cluster, ORDERS, prefix, gzip, lambda number: {"key": str(number % 10)}, NEWEST_JAVA))
+        self.java.append(self.start_writer(cluster, ORDERS, prefix, gzip, lambda number: {"key": str(number % 10)}, LIBRARIES["java"]))
         self.idempotent.append(self.start_writer(cluster, ORDERS, prefix + 1, lz4, lambda number: {"partition": number % PARTITIONS}))
         self.balances.append(self.start_writer(cluster, BALANCES, prefix, lz4, balance))
 
@@ -98,7 +96,7 @@ class Scenario:
 
     def start_member(self, cluster, group):
         client, strategy, _ = GROUPS[group]
-        member = self.tools[client].member(client, cluster.bootstrap, group, ORDERS, strategy, group)
+        member = self.tools.member(client, cluster.bootstrap, group, ORDERS, strategy, group)
         self.cleanup.callback(member.kill)
         self.members[group].append(member)
 

@@ -56,10 +56,10 @@ def switch_over(options, cleanup, report):
     assert any(logs.batches(source, ORDERS)[-1].data[12:16]), "the restart did not raise the leader epoch"
 
     balancer, members = LoadBalancer(kafka.port), {}
-    for client, tools in (("java", options.tools / "newest"), ("confluent-kafka", options.tools)):
+    for client in ("java", "confluent-kafka"):
         for strategy in ("range", "consumer"):
             group = f"{client}-{strategy}"
-            members[group] = Tools(tools, options.scratch).member(client, balancer.bootstrap, group, ORDERS, strategy, group)
+            members[group] = Tools(options.tools, options.scratch).member(client, balancer.bootstrap, group, ORDERS, strategy, group)
             cleanup.callback(members[group].kill)
     target.mirror("create")
     for group in members:

@@ -166,10 +166,10 @@ def start_clients(cleanup: contextlib.ExitStack) -> dict[str, PythonClient | Pro
     node = driver.install("schemas", "node")
     environment = clean_environment({"NODE_PATH": str(node / "node_modules")})
 
-    def start(*command: pathlib.Path) -> ProgramClient:
+    def start(*command: str | pathlib.Path) -> ProgramClient:
         process = cleanup.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment))
         cleanup.callback(process.kill)
         return ProgramClient(process)
 
     return {"python": PythonClient(), "go": start(driver.install("applications", "registry-go") / "registry-go"),
-            "node": start(node / "node/bin/node", pathlib.Path(__file__).with_name("node_client.js"))}
+            "node": start("node", pathlib.Path(__file__).with_name("node_client.js"))}

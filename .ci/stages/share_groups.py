@@ -31,19 +31,13 @@ CUTS = 12
 SHORT_SESSIONS = {f"LOGD_SHARE__{bound}{name}_MS": ms for name, ms in [("SESSION_TIMEOUT", "4000"), ("HEARTBEAT_INTERVAL", "500")] for bound in ("", "MIN_")}
 
 
-def newest_kafka(options: argparse.Namespace) -> pathlib.Path:
-    return pathlib.Path(options.tools, "newest")
-
-
 def java_program(options: argparse.Namespace, name: str) -> list[str]:
-    jars = newest_kafka(options)
-    return [*java(jars, compiled(jars, pathlib.Path(__file__).with_name(f"{name}.java"))), name]
+    return [*java(options.tools, compiled(options.tools, pathlib.Path(__file__).with_name(f"{name}.java"))), name]
 
 
 def command_line(options: argparse.Namespace, broker: brokers.Cluster) -> CommandLine:
     line = CommandLine(options, broker)
     line.client.close()
-    line.java = java(newest_kafka(options))
     return line
 
 
@@ -178,7 +172,7 @@ def power_cuts(options: argparse.Namespace, report: Report) -> None:
 def differential(options: argparse.Namespace, report: Report) -> None:
     small = {"offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1}
     responses = []
-    for broker in (brokers.Kafka(newest_kafka(options) / "java", options.scratch, small), brokers.make(options)):
+    for broker in (brokers.Kafka(pathlib.Path(options.tools, "java"), options.scratch, small), brokers.make(options)):
         broker.start()
         try:
             command = [*java_program(options, "ShareScripts"), broker.bootstrap, "20"]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from harness import driver
-from harness.java import JAVA, compiled, java
+from harness.java import JVM_OPTIONS, compiled, java
 
 HERE = pathlib.Path(__file__).resolve().parent
 SCRAM, GSSAPI = "SCRAM", "GSSAPI"
@@ -35,13 +35,14 @@ def installed(name: str) -> pathlib.Path:
     return driver.install("harness/continuous", name)
 
 
-def java_client(directory: str = ".") -> list[str]:
-    return [*java(tools() / directory, compiled(tools(), HERE / "ContinuousClient.java")), "-Dlog4j2.level=WARN", "ContinuousClient"]
+def java_client() -> list[str]:
+    return [*java(tools(), compiled(tools(), HERE / "ContinuousClient.java")), "-Dlog4j2.level=WARN", "ContinuousClient"]
 
 
 def old_java_client() -> list[str]:
-    path = f"{installed('java_2_8')}/*:{compiled(tools(), HERE / 'ContinuousClient.java')}"
-    return [*JAVA, "-Xmx256m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path, "ContinuousClient"]
+    home = installed("java_2_8")
+    path = f"{home}/*:{compiled(tools(), HERE / 'ContinuousClient.java', release=21)}"
+    return [f"{home}/jdk/bin/java", *JVM_OPTIONS, "-Xmx256m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path, "ContinuousClient"]
 
 
 def go_client(name: str) -> list[object]:
@@ -62,7 +63,7 @@ LIBRARIES = {library.name: library for library in (
     Library("kafka-python", lambda: python_client("kafka_python")),
     Library("aiokafka", lambda: python_client("aiokafka")),
     Library("kafkajs", lambda: ["node", HERE / "client.js", "kafkajs", tools() / "js"], exact=False),
-    Library("platformatic", lambda: [installed("platformatic") / "node/bin/node", HERE / "client.js", "platformatic", installed("platformatic")], exact=False),
+    Library("platformatic", lambda: ["node", HERE / "client.js", "platformatic", installed("platformatic")], exact=False),
     Library("kafka-go", lambda: go_client("kafka-go"), idempotent=False, transactions=False, exact=False),
     Library("java-2.8", old_java_client, (SCRAM, GSSAPI), is_old=True),
     Library("librdkafka-1.7", lambda: python_client("confluent", installed("librdkafka_1_7") / "python"), (), is_old=True),
