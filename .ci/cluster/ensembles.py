@@ -33,7 +33,7 @@ class GoProgram:
         assert self.process.stdin and self.process.stdout
         self.stdin, self.stdout = self.process.stdin, self.process.stdout
 
-    def __enter__(self) -> "GoProgram":
+    def __enter__(self) -> GoProgram:
         return self
 
     def __exit__(self, *_: object) -> None:

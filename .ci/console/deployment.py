@@ -75,7 +75,7 @@ class Deployment(FaultCluster):
                 broker.settings = {"LOGD_ZOOKEEPER__LISTEN": broker.address("zookeeper"), "LOGD_S3__LISTEN": f"{HOST}:{free_port()}",
                                    "LOGD_S3__KEY_FILE": str(home / "s3.key"), "LOGD_SCHEMA_REGISTRY__LISTEN": f"{HOST}:{free_port()}"}
 
-    def __enter__(self) -> "Deployment":
+    def __enter__(self) -> Deployment:
         try:
             self.start()
         except BaseException:

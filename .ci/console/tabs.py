@@ -47,7 +47,7 @@ class Tab:
         """Chromium logs every response with an error status."""
         self.tolerated.append(f"Failed to load resource: the server responded with a status of {status} ")
 
-    def open(self, path: str, status: int = 200) -> "Tab":
+    def open(self, path: str, status: int = 200) -> Tab:
         if status >= 400:
             self.tolerate_status(status)
         response = self.complete(self.page.goto(self.root + path))
@@ -85,7 +85,7 @@ class Tab:
         self.fill(**fields)
         self.click(button, "button", status)
 
-    def sign_in(self, user: str) -> "Tab":
+    def sign_in(self, user: str) -> Tab:
         self.open("/login").submit("Sign in", user=user, password=PASSWORD)
         return self
 

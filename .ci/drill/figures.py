@@ -115,5 +115,5 @@ def table(steps: Sequence[StepResult], baseline: Baseline) -> str:
     values = {step.name: values_of(step, baseline) for step in steps}
     values["overall"] = [figure.worst([row[column] for row in values.values()]) for column, figure in enumerate(FIGURES)]
     values |= {"must": [figure.must for figure in FIGURES], "aim": [figure.aim for figure in FIGURES]}
-    rows = [["Step", *(figure.name for figure in FIGURES)], *([name, *map(Figure.cell, FIGURES, row)] for name, row in values.items())]
+    rows = [["Step", *(figure.name for figure in FIGURES)], *([name, *map(Figure.cell, FIGURES, row, strict=True)] for name, row in values.items())]
     return "\n".join("".join(cell.ljust(15) for cell in row).rstrip() for row in rows)

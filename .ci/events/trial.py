@@ -67,7 +67,7 @@ class Trial:
     def consumed_partitions(self) -> Assignment:
         return self.assignment(self.streams) | {(self.idle_topic, index): self.replicas(index) for index in range(3)}
 
-    def run(self, event: Callable[["Trial"], None], logs: pathlib.Path, new_producers_wait: bool) -> dict[str, Cell]:
+    def run(self, event: Callable[[Trial], None], logs: pathlib.Path, new_producers_wait: bool) -> dict[str, Cell]:
         """With `new_producers_wait`, the busy producers send their first records in the event."""
         assignment = self.assignment(self.streams) | {(self.other_topic, index): self.replicas(index) for index in range(3)}
         self.admin.create_topics(assignment | self.consumed_partitions(), TOPIC_CONFIGS)

@@ -28,7 +28,7 @@ class Batch:
     data: bytes
 
     @classmethod
-    def parse(cls, data: bytes) -> "Batch":
+    def parse(cls, data: bytes) -> Batch:
         base, crc, attributes, last_delta, records = struct.unpack_from(">q9xIhi30xi", data)
         assert crc == crc32c(data[21:]), f"the batch at offset {base} has a wrong CRC"
         return cls(base, base + last_delta + 1, records, CODECS[attributes & 7], bool(attributes & 0x20), data)

@@ -7,7 +7,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from confluent_kafka import KafkaException
 
@@ -17,7 +17,6 @@ from harness.process import clean_environment
 from model.history import Setup
 from model.state import Pending, Violation
 
-T = TypeVar("T")
 LEVEL_HOLD = "node.feature_level_max"
 USER, PASSWORD = "ann", "a-password-for-tests"
 
@@ -131,7 +130,7 @@ class Deployment(Cluster):
             if not (node.expected_end or node.alive()):
                 raise Violation("a broker has exited", node.log_tail(5))
 
-    def eventually(self, check: Callable[[], T]) -> T:
+    def eventually[T](self, check: Callable[[], T]) -> T:
         """Repeats a check while it raises `Pending` or a client's error."""
         deadline, pause = time.monotonic() + self.deadline, 0.02
         while True:

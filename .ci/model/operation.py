@@ -2,9 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
-F = TypeVar("F", bound=Callable[..., None])
 
 # A history uses only a few of these names, so that its operations meet.
 TOPIC_NAMES = ("orders", "orders.eu", "orders-0", "payments", "Payments", "events", "t", "_schemas", "__offsets", "long" * 62)
@@ -29,7 +27,7 @@ class Operation:
 OPERATIONS: dict[str, Operation] = {}
 
 
-def operation(feature: str, weight: int, **arguments: Sequence[object]) -> Callable[[F], F]:
+def operation[F: Callable[..., None]](feature: str, weight: int, **arguments: Sequence[object]) -> Callable[[F], F]:
     """Histories with `feature` draw the function in proportion to `weight`, and each argument from its values."""
     def register(function: F) -> F:
         OPERATIONS[function.__name__.replace("_", "-")] = Operation(function, feature, weight, arguments)

@@ -65,7 +65,7 @@ class Position:
     low: int = NO_OFFSET
     high: int = NO_OFFSET
 
-    def including(self, offset: int) -> "Position":
+    def including(self, offset: int) -> Position:
         return Position(min(self.low, offset), max(self.high, offset))
 
 

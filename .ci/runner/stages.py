@@ -50,7 +50,7 @@ class Stage:
             return 0
         return 10 if self.name == "test-build" else 19
 
-    def shards(self, count: int) -> list["Stage"]:
+    def shards(self, count: int) -> list[Stage]:
         return [dataclasses.replace(self, name=f"{self.name}-{number}", shard=(number, count)) for number in range(1, count + 1)]
 
 

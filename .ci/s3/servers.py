@@ -135,7 +135,7 @@ class Store(brokers.Cluster):
             broker.settings = common | {"LOGD_S3__LISTEN": f"{HOST}:{port}"}
         self.endpoints: list[Endpoint] = []
 
-    def __enter__(self) -> "Store":
+    def __enter__(self) -> Store:
         try:
             self.start()
             until(DEADLINE, "all brokers have joined", lambda: len(self.metadata([])["brokers"]) == len(self.brokers))

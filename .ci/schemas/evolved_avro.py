@@ -17,7 +17,7 @@ class Node:
 
     kind: str
     name: str = ""
-    children: list["Node"] = dataclasses.field(default_factory=list)
+    children: list[Node] = dataclasses.field(default_factory=list)
     aliases: list[str] = dataclasses.field(default_factory=list)
     symbols: list[str] = dataclasses.field(default_factory=list)
     # A field or an enum has a default, a primitive has a logical type, or a fixed has another size.

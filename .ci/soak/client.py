@@ -4,7 +4,7 @@ import contextlib
 import itertools
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from kafka import errors
 from kafka.protocol.metadata import FindCoordinatorRequest, MetadataRequest
@@ -13,7 +13,6 @@ from harness.groups import NO_TAGS, Flexible
 from harness.report import DEADLINE
 from harness.wire import Connection
 
-T = TypeVar("T")
 Partition = tuple[str, int]
 GROUP, TRANSACTION = 0, 1
 # Besides Kafka's retriable errors: what a client gets that a loaded machine has delayed beyond the short timeouts.
@@ -51,7 +50,7 @@ class Client:
         self.connections: dict[int, Connection] = {}
         self.leaders: dict[Partition, int] = {}
 
-    def retrying(self, operation: Callable[..., T], *arguments: object) -> T:
+    def retrying[T](self, operation: Callable[..., T], *arguments: object) -> T:
         deadline, backoff = time.monotonic() + DEADLINE, 0.02
         while True:
             try:

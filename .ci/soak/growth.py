@@ -23,7 +23,7 @@ class Thirds:
     last: float
 
     @staticmethod
-    def of(samples: Sequence[float]) -> "Thirds":
+    def of(samples: Sequence[float]) -> Thirds:
         if len(samples) < SAMPLES_MIN:
             raise ValueError(f"{len(samples)} samples are too few; a verdict needs {SAMPLES_MIN}")
         third = len(samples) // 3

@@ -14,7 +14,7 @@ import re
 import threading
 import urllib.request
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from confluent_kafka.admin import AclOperation, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
@@ -38,7 +38,6 @@ SETTINGS = {
     "group.initial.rebalance.delay.ms": "0",
 }
 LOGD_SETTINGS = {"LOGD_GROUP__" + name.removeprefix("group.").replace(".", "_").upper(): value for name, value in SETTINGS.items()}
-T = TypeVar("T")
 AnyMember = Member | Example
 
 
@@ -84,7 +83,7 @@ class Scenario:
         cleanup.callback(self.restart_brokers)
         self.create_topic(name)
 
-    def wait(self, what: str | Callable[[], str], condition: Callable[[], T]) -> T:
+    def wait[T](self, what: str | Callable[[], str], condition: Callable[[], T]) -> T:
         """Retries while brokers are unavailable, and fails at once if a member has exited."""
         def attempt() -> T | None:
             for member in self.running:

@@ -133,7 +133,7 @@ def running(logd: str, nodes: list[Node]) -> Iterator[None]:
         for node in nodes:
             with (node.home / "log").open("ab") as log:
                 processes.append(subprocess.Popen([logd], env=node.environment, stdout=log, stderr=log))
-        until(DEADLINE, "all nodes are ready", lambda: all(map(is_ready, nodes, processes)))
+        until(DEADLINE, "all nodes are ready", lambda: all(map(is_ready, nodes, processes, strict=True)))
         yield
     finally:
         for process in processes:

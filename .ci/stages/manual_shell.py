@@ -117,7 +117,7 @@ class Shell:
     progress: Progress | None = None  # refuses the steps that a scenario adds to a procedure
 
     @classmethod
-    def of(cls, page: Path, environment: dict[str, str], placeholders: dict[str, str]) -> "Shell":
+    def of(cls, page: Path, environment: dict[str, str], placeholders: dict[str, str]) -> Shell:
         commands = [command for command in commands_of(page) if not command.exemption]
         return cls(page, environment, deque(commands), placeholders, progress=Progress(commands))
 

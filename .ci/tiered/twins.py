@@ -58,7 +58,7 @@ class Twins:
         self.agents = [Agent(self.tools, name, cluster.bootstrap) for name in clients]
         self.producers: dict[str, Any] = {}
 
-    def __enter__(self) -> "Twins":
+    def __enter__(self) -> Twins:
         return self
 
     def __exit__(self, *_: object) -> None:

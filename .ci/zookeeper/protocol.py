@@ -142,7 +142,7 @@ class Session:
         self.events: list[tuple[str, str | None]] = []
         self.connect(port)
 
-    def __enter__(self) -> "Session":
+    def __enter__(self) -> Session:
         return self
 
     def __exit__(self, *_: object) -> None:

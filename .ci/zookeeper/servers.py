@@ -84,7 +84,7 @@ class Ensemble(brokers.Cluster):
             broker.settings = {"LOGD_ZOOKEEPER__LISTEN": f"{HOST}:{port}", "LOGD_ZOOKEEPER__MAX_SESSION_TIMEOUT_MS": str(SESSION_TIMEOUT_MS)}
             broker.settings |= settings or {}
 
-    def __enter__(self) -> "Ensemble":
+    def __enter__(self) -> Ensemble:
         try:
             self.start()
             open_session(self.ports[0], self.tls).close()  # The first session creates `__tree`.

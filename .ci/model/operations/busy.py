@@ -32,7 +32,7 @@ class Load:
         self.system, self.applications, self.trouble = system, Applications(system, seed, transaction_seconds, has_worker), Trouble(system, trouble, seed)
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["Load"]:
+    def running(self) -> Iterator[Load]:
         wait_healthy(self.system)
         with self.applications.running(), self.trouble.lasting():
             yield self
