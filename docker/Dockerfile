@@ -1,7 +1,7 @@
 # A static binary, built in one stage, and an image with only that, its licenses and the public CA certificates. From the repository's root:
 #   docker build --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) -f docker/Dockerfile -t logd .
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 # make is for jemalloc, and Python for the license notices; the C compiler is there.
 RUN apt-get update && apt-get install -y --no-install-recommends make python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /src

@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     env:
-      RUSTUP_TOOLCHAIN: "1.95" # rust-version in Cargo.toml
+      RUSTUP_TOOLCHAIN: "1.100" # rust-version in Cargo.toml
     steps:
       - uses: actions/checkout@v5
         with:
@@ -26,6 +26,9 @@ jobs:
         with:
           go-version-file: .ci/clients/go/go.mod
           cache: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - uses: actions/cache@v5
         with:

@@ -19,11 +19,14 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     env:
-      RUSTUP_TOOLCHAIN: "1.95" # rust-version in Cargo.toml
+      RUSTUP_TOOLCHAIN: "1.100" # rust-version in Cargo.toml
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
       - name: Check that the tag is the workspace version
         run: docker/check-version "$GITHUB_REF_NAME"
