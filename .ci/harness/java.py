@@ -17,7 +17,7 @@ ARCHIVED_JARS = ["kafka-clients-*.jar", "jackson-core-*.jar", "jackson-databind-
 def write_archive(jars: pathlib.Path, archive: pathlib.Path) -> None:
     """Archives the client library, and whatever a tool loads to print its usage."""
     java, names = [*JAVA, "-cp", f"{jars}/*"], archive.with_suffix(".txt")
-    subprocess.run([*java, f"-XX:DumpLoadedClassList={names}", "kafka.admin.ConfigCommand"], capture_output=True, timeout=5 * DEADLINE, check=False)
+    subprocess.run([*java, f"-XX:DumpLoadedClassList={names}", "org.apache.kafka.tools.ConfigCommand"], capture_output=True, timeout=5 * DEADLINE, check=False)
     with names.open("a") as listed:
         for jar in (jar for pattern in ARCHIVED_JARS for jar in jars.glob(pattern)):
             with zipfile.ZipFile(jar) as files:

@@ -48,7 +48,7 @@ def install_programs(directory: Path, tools: Path, only_servers: bool) -> None:
     for program in programs:
         (directory / program.name).symlink_to(program)
     scripts = {
-        "kafka-configs.sh": f'exec {shlex.join(java(tools))} kafka.admin.ConfigCommand "$@"',
+        "kafka-configs.sh": f'exec {shlex.join(java(tools))} org.apache.kafka.tools.ConfigCommand "$@"',
         # systemctl must run in systemd's namespaces.
         "sudo": 'at=/proc/$(cat /run/systemd-parent.pid)/ns\nexec nsenter --mount=$at/mnt --pid=$at/pid_for_children --wd=. "$@"',
     }

@@ -20,7 +20,7 @@ from runner import Place, Scenario, Suite, Unit, run_limited
 # Some tests call Kafka's own programs by these names.
 KAFKA_PROGRAMS = {
     "kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",
-    "kafka-configs.sh": "kafka.admin.ConfigCommand",
+    "kafka-configs.sh": "org.apache.kafka.tools.ConfigCommand",
     "kafka-acls.sh": "org.apache.kafka.tools.AclCommand",
 }
 
