@@ -23,6 +23,7 @@ def shared_libraries(program: Path) -> bytes:
     with tarfile.open(fileobj=layer, mode="w", dereference=True) as libraries:
         for library in re.findall(r"/\S+", subprocess.run(["ldd", program], text=True, capture_output=True, check=False).stdout):
             libraries.add(library)
+        libraries.add("/etc/ld.so.cache")
     return layer.getvalue()
 
 

@@ -91,9 +91,10 @@ def takes_a_record(*logctl: object, **more: object) -> None:
 
 
 def libraries(program: pathlib.Path) -> list[str]:
-    """What a program loads; nothing if it is static."""
+    """What a program loads, and the cache in which the loader finds it; nothing if it is static."""
     said = subprocess.run(["ldd", program], text=True, capture_output=True)
-    return re.findall(r"(/\S+) \(0x", said.stdout)
+    found = re.findall(r"(/\S+) \(0x", said.stdout)
+    return found and [*found, "/etc/ld.so.cache"]
 
 
 def one(folder: pathlib.Path, pattern: str) -> pathlib.Path:

@@ -79,9 +79,10 @@ def run_in_namespaces(*arguments: str) -> int:
 
 
 def shared_libraries(*programs: Path) -> list[str]:
-    """Empty for static binaries."""
+    """With the cache in which the loader finds them. Empty for static binaries."""
     listed = subprocess.run(["ldd", *programs], capture_output=True, text=True, timeout=DEADLINE)
-    return sorted(set(re.findall(r"(/\S+) \(0x", listed.stdout)))
+    found = sorted(set(re.findall(r"(/\S+) \(0x", listed.stdout)))
+    return found and [*found, "/etc/ld.so.cache"]
 
 
 @dataclass
