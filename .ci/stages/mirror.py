@@ -25,6 +25,8 @@ OTHERS = {
     "min.compaction.lag.ms": "1000", "min.insync.replicas": "2", "preallocate": "true", "remote.log.copy.disable": "true",
     "remote.log.delete.on.disable": "true", "retention.bytes": "100000000", "retention.ms": "100000000", "segment.bytes": "20000000",
     "segment.index.bytes": "1000000", "segment.jitter.ms": "1000", "segment.ms": "80000000", "unclean.leader.election.enable": "true",
+    "errors.deadletterqueue.group.enable": "true", "max.decompressed.message.bytes": "3000000", "remote.copy.lag.bytes": "500000",
+    "remote.copy.lag.ms": "500000",
 }
 # Lists of replicas by their brokers' numbers, which are others there.
 NOT_COPIED = {"follower.replication.throttled.replicas", "leader.replication.throttled.replicas"}
