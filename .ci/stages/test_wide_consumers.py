@@ -25,7 +25,9 @@ from harness.logctl import Logctl
 from harness.report import DEADLINE, until
 from harness.wire import FETCH, LIST_OFFSETS, Connection, array, string
 
-WIDE, NARROW = "wide", "narrow"
+WIDE, MEDIUM, NARROW = "wide", "medium", "narrow"
+# The smallest topic whose Metadata requests run in a request pool, as those of the wide one do. That costs a fixed number of clock readings.
+MEDIUM_PARTITIONS = 129
 PARTITIONS, ADDED_PARTITIONS = 300, 30
 RACKS = "abc"
 # The library and the rack of each consumer. librdkafka uses no fetch sessions.
@@ -62,6 +64,7 @@ class Deployment:
         self.restart_with_racks_and_clock_counts()
         self.closed.create(WIDE, PARTITIONS)
         self.closed.create(NARROW, len(self.brokers))
+        self.closed.create(MEDIUM, MEDIUM_PARTITIONS)
         self.principal, self.security = self.closed.user("reader", "SCRAM-SHA-256")
         self.closed.allow(self.principal, AclOperation.READ, groups=WIDE)
         for operation in AclOperation.READ, AclOperation.DESCRIBE:
@@ -186,11 +189,11 @@ def prepare_list_offsets(connection, topic, partitions):
     return request
 
 
-@pytest.mark.parametrize("prepare", [prepare_metadata, prepare_list_offsets], ids=["Metadata", "ListOffsets"])
-def test_clock_readings_do_not_grow_with_partitions(deployment, prepare):
+@pytest.mark.parametrize(("prepare", "baseline"), [(prepare_metadata, MEDIUM), (prepare_list_offsets, NARROW)], ids=["Metadata", "ListOffsets"])
+def test_clock_readings_do_not_grow_with_partitions(deployment, prepare, baseline):
     broker, closed = deployment.brokers[0], deployment.closed
     principal, security = closed.user(prepare.__name__.replace("_", "-"), CERTIFICATE)
-    for topic in WIDE, NARROW:
+    for topic in WIDE, baseline:
         closed.allow(principal, AclOperation.DESCRIBE, topic=topic)
 
     def fewest_readings(connection, topic, led_min):
@@ -214,7 +217,7 @@ def test_clock_readings_do_not_grow_with_partitions(deployment, prepare):
         return min(counts)
 
     with Connection(broker.port, DEADLINE, tls=closed.context(security)) as connection:
-        narrow, wide = fewest_readings(connection, NARROW, 1), fewest_readings(connection, WIDE, PARTITIONS // 4)
+        narrow, wide = fewest_readings(connection, baseline, 1), fewest_readings(connection, WIDE, PARTITIONS // 4)
     assert narrow > 0, "the preloaded library counts nothing"
     assert wide <= narrow + FURTHER_CLOCK_READINGS_MAX
 
