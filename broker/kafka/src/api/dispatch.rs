@@ -6,7 +6,7 @@ use super::audit::{self, AuditPolicy};
 use super::groups::{
     consumer_describe, consumer_heartbeat, denied, membership, offsets, overview, removal,
 };
-use super::scheduling::{Cost, Scheduling, schedule};
+use super::scheduling::{Cost, RequestScheduling, schedule};
 use super::{
     Handler, HandlerFuture, HandlerOutcome, RequestContext, RequestTimer, Services, acls, cluster,
     configs, delete_records, elect, features, fetch, find_coordinator, leader_epoch, list_offsets,
@@ -216,7 +216,12 @@ fn api_versions(
 pub struct Api(pub Arc<Services>);
 
 impl Handler for Api {
-    fn scheduling(&self, context: &RequestContext, body: &Bytes, has_quota: bool) -> Scheduling {
+    fn scheduling(
+        &self,
+        context: &RequestContext,
+        body: &Bytes,
+        has_quota: bool,
+    ) -> RequestScheduling {
         let cost = policy(context.api).map_or(Cost::Inline, |policy| policy.cost);
         schedule(&self.0, cost, context, body, has_quota)
     }

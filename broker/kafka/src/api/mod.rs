@@ -58,7 +58,7 @@ pub use dispatch::Api;
 pub(crate) use dispatch::is_pipelined;
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
 pub use request_time::RequestTimer;
-pub use scheduling::{RequestScheduler, Scheduling};
+pub use scheduling::{RequestScheduler, RequestScheduling};
 pub use shared_responses::{SharedResponse, SharedResponses};
 
 use bytes::Bytes;
@@ -126,9 +126,14 @@ pub trait Handler: Send + Sync + 'static {
     ) -> impl Future<Output = HandlerFuture> + Send;
 
     /// Where a request runs. `body` is not decoded yet, and `has_quota` is about request time. A pipelined request must be
-    /// [`Scheduling::Inline`].
-    fn scheduling(&self, _context: &RequestContext, _body: &Bytes, _has_quota: bool) -> Scheduling {
-        Scheduling::Inline
+    /// [`RequestScheduling::Inline`].
+    fn scheduling(
+        &self,
+        _context: &RequestContext,
+        _body: &Bytes,
+        _has_quota: bool,
+    ) -> RequestScheduling {
+        RequestScheduling::Inline
     }
 
     /// Whether a produce quota applies to the client.

@@ -34,7 +34,7 @@ pub(super) enum Cost {
 
 /// Where one request runs.
 #[derive(Debug)]
-pub enum Scheduling {
+pub enum RequestScheduling {
     /// On its connection's task.
     Inline,
     /// It is decoded, handled and encoded in the pool.
@@ -128,22 +128,22 @@ pub(super) fn schedule(
     context: &RequestContext,
     body: &Bytes,
     has_quota: bool,
-) -> Scheduling {
+) -> RequestScheduling {
     let (scheduler, api) = (&services.scheduler, context.api);
     let queue = |size| scheduler.queue(api, size);
     match cost {
-        Cost::Inline => Scheduling::Inline,
-        Cost::Read => Scheduling::Read(queue(SizeClass::of_body(body))),
-        Cost::Change => Scheduling::Change(queue(SizeClass::of_body(body))),
+        Cost::Inline => RequestScheduling::Inline,
+        Cost::Read => RequestScheduling::Read(queue(SizeClass::of_body(body))),
+        Cost::Change => RequestScheduling::Change(queue(SizeClass::of_body(body))),
         Cost::Variable => {
             let view = services.cluster.view();
             match SizeClass::estimate(&view, api, context.version, body) {
-                None => Scheduling::Inline,
+                None => RequestScheduling::Inline,
                 Some(size @ SizeClass::AllTopics) if api == ApiKey::Metadata && !has_quota => {
                     let response = scheduler.shared.join(context, body, services.has_acls());
-                    Scheduling::Shared(queue(size), response)
+                    RequestScheduling::Shared(queue(size), response)
                 }
-                Some(size) => Scheduling::Read(queue(size)),
+                Some(size) => RequestScheduling::Read(queue(size)),
             }
         }
     }

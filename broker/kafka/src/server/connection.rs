@@ -2,7 +2,7 @@
 //! in order.
 //!
 //! Requests run on the connection's own task, so writing a response needs no task switch. Those whose cost grows
-//! with the cluster run in a request pool instead ([`Scheduling`]).
+//! with the cluster run in a request pool instead ([`RequestScheduling`]).
 //! The [`Authenticator`] handles requests until the client has logged in. These resources are bounded:
 //! - The number of requests in flight, which also bounds the memory of small frames.
 //! - The bytes of large frames while they arrive and are handled, by the broker's memory budget.
@@ -14,8 +14,8 @@ use super::outbox::Outbox;
 use super::pipeline::{Pipeline, PipelineDepth, kind};
 use super::proxy;
 use crate::api::{
-    ClientQuirks, Handler, HandlerFuture, HandlerOutcome, RequestContext, RequestTimer, Scheduling,
-    SharedResponse,
+    ClientQuirks, Handler, HandlerFuture, HandlerOutcome, RequestContext, RequestScheduling,
+    RequestTimer, SharedResponse,
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -457,12 +457,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         };
         let has_quota = responder.timer.has_quota();
         let queue = match handler.scheduling(&context, &body, has_quota) {
-            Scheduling::Inline => None,
-            Scheduling::Change(queue) => Some(queue),
-            Scheduling::Read(queue) => {
+            RequestScheduling::Inline => None,
+            RequestScheduling::Change(queue) => Some(queue),
+            RequestScheduling::Read(queue) => {
                 return Ok(run_in_pool(queue, responder.handle(handler, context, body)));
             }
-            Scheduling::Shared(queue, shared) => {
+            RequestScheduling::Shared(queue, shared) => {
                 return Ok(responder.share(handler, context, body, queue, shared));
             }
         };

@@ -1,7 +1,7 @@
 //! Serves Kafka connections that have no socket, for clients that the broker has already authenticated.
 
 use super::connection::Connection;
-use crate::api::{Api, Handler, HandlerFuture, HandlerOutcome, RequestContext, Scheduling};
+use crate::api::{Api, Handler, HandlerFuture, HandlerOutcome, RequestContext, RequestScheduling};
 use bytes::Bytes;
 use logd_base::access::Principal;
 use logd_base::config::start::ListenerSecurity;
@@ -94,10 +94,15 @@ impl Handler for InternalApi {
         self.0.handle(context, request).await
     }
 
-    fn scheduling(&self, context: &RequestContext, body: &Bytes, has_quota: bool) -> Scheduling {
+    fn scheduling(
+        &self,
+        context: &RequestContext,
+        body: &Bytes,
+        has_quota: bool,
+    ) -> RequestScheduling {
         match self.0.scheduling(context, body, has_quota) {
             // A request that gets another one's response never reaches `handle`.
-            Scheduling::Shared(..) if self.refuses(context) => Scheduling::Inline,
+            RequestScheduling::Shared(..) if self.refuses(context) => RequestScheduling::Inline,
             scheduling => scheduling,
         }
     }

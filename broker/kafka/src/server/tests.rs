@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use crate::api::{
-    Handler, HandlerFuture, HandlerOutcome, RequestContext, Scheduling, SharedResponses,
+    Handler, HandlerFuture, HandlerOutcome, RequestContext, RequestScheduling, SharedResponses,
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -30,7 +30,7 @@ use tokio::sync::{Notify, oneshot, watch};
 /// How many bytes fit between a client and its connection.
 const PIPE_BYTES: usize = 64 * 1024;
 
-type Scheduler = Box<dyn Fn(&RequestContext) -> Scheduling + Send + Sync>;
+type Scheduler = Box<dyn Fn(&RequestContext) -> RequestScheduling + Send + Sync>;
 
 /// Holds each response until the test releases it by the number in the request.
 #[derive(Default)]
@@ -79,10 +79,15 @@ impl ManualHandler {
 }
 
 impl Handler for ManualHandler {
-    fn scheduling(&self, context: &RequestContext, _body: &Bytes, _has_quota: bool) -> Scheduling {
+    fn scheduling(
+        &self,
+        context: &RequestContext,
+        _body: &Bytes,
+        _has_quota: bool,
+    ) -> RequestScheduling {
         self.scheduled.notify_one();
         let scheduler = self.scheduler.get();
-        scheduler.map_or(Scheduling::Inline, |schedule| schedule(context))
+        scheduler.map_or(RequestScheduling::Inline, |schedule| schedule(context))
     }
 
     async fn handle(&self, _context: RequestContext, request: Request) -> HandlerFuture {
@@ -692,7 +697,7 @@ fn occupy(pool: &RequestPool) -> mpsc::Sender<()> {
 /// A client whose request has been scheduled by `scheduler`.
 async fn with_scheduled_request(
     id: i32,
-    scheduler: impl Fn(&RequestContext) -> Scheduling + Send + Sync + 'static,
+    scheduler: impl Fn(&RequestContext) -> RequestScheduling + Send + Sync + 'static,
 ) -> Client {
     let mut client = connect(connection_limits());
     assert!(client.handler.scheduler.set(Box::new(scheduler)).is_ok());
@@ -705,8 +710,9 @@ async fn with_scheduled_request(
 async fn a_read_that_waits_for_its_turn_is_dropped_with_its_connection_but_a_change_has_started() {
     let pool = RequestPool::new(1);
     let (_busy, reads, changes) = (occupy(&pool), pool.queue(), pool.queue());
-    let read = with_scheduled_request(1, move |_| Scheduling::Read(reads.clone())).await;
-    let change = with_scheduled_request(2, move |_| Scheduling::Change(changes.clone())).await;
+    let read = with_scheduled_request(1, move |_| RequestScheduling::Read(reads.clone())).await;
+    let change =
+        with_scheduled_request(2, move |_| RequestScheduling::Change(changes.clone())).await;
     for (client, started) in [(read, 0), (change, 1)] {
         drop(client.pipe);
         client.served.await.expect("it ends");
@@ -722,7 +728,7 @@ async fn requests_that_wait_together_get_one_response_with_their_own_correlation
     for id in 1..=3 {
         let (queue, shared) = (queue.clone(), shared.clone());
         let scheduler = move |context: &RequestContext| {
-            Scheduling::Shared(queue.clone(), shared.join(context, &Bytes::new(), false))
+            RequestScheduling::Shared(queue.clone(), shared.join(context, &Bytes::new(), false))
         };
         clients.push(with_scheduled_request(id, scheduler).await);
     }
