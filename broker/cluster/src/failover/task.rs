@@ -309,7 +309,7 @@ impl TwoReplicaFailoverTask {
             if let Ok(Ok(())) = timeout(PEER_TIMEOUT, proposal).await {
                 info!(
                     partitions = batch.len(),
-                    "partitions have all their replicas again"
+                    "partitions no longer run on a single copy"
                 );
             }
         }
@@ -367,7 +367,8 @@ fn require_last_failover(state: &ClusterState, partition: &Partition) {
     }
 }
 
-/// The end of an open failover, if this replica leads after it and exactly the assigned replicas vote.
+/// The end of an open failover, if this replica leads after it and has a second voter, or is the only assigned replica.
+/// It does not wait for a reassignment, because only the recorded end keeps an old copy of the survivor from leading alone.
 fn end_of(state: &ClusterState, topic: &Topic, partition: &Partition) -> Option<FailoverEnd> {
     let (index, leadership) = (partition.index(), partition.leadership());
     let failover = state
@@ -380,7 +381,7 @@ fn end_of(state: &ClusterState, topic: &Topic, partition: &Partition) -> Option<
     let assigned: Option<BTreeSet<DiskId>> = topic.target(index)?.iter().map(disk_of).collect();
     let members = partition.raft().members();
     let settled_at = members.stable_membership_version().checked_sub(1)?;
-    (members.voters == assigned?).then_some(FailoverEnd {
+    (members.voters.len() > 1 || members.voters == assigned?).then_some(FailoverEnd {
         topic: TopicId(topic.id),
         partition: index,
         term: failover.term,

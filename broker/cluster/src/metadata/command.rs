@@ -110,7 +110,7 @@ pub enum Command {
     Recover(Forced),
     /// A broker asks to continue alone with partitions that have two replicas.
     FailOver(FailoverRequest),
-    /// All assigned replicas of these partitions vote again.
+    /// These partitions have a second voter again, or need none.
     EndFailovers {
         ends: Vec<FailoverEnd>,
     },

@@ -23,7 +23,7 @@ pub struct Failover {
     pub survivor: DiskId,
     /// Term and index of the survivor's last entry at the fence.
     pub last: (u64, u64),
-    /// The index of the membership entry since which all assigned replicas vote again.
+    /// The index of the membership entry that gave the partition a second voter again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<u64>,
 }
@@ -79,7 +79,7 @@ impl Failovers {
         failover.filter(|failover| failover.generation == generation)
     }
 
-    /// Whether the partition has failed over, and its assigned replicas do not all vote again yet.
+    /// Whether the partition has failed over, and its survivor may still be the only voter.
     pub fn is_open(&self, topic: &Uuid, partition: i32) -> bool {
         let failover = self.get(topic, partition);
         failover.is_some_and(|failover| failover.ended_at.is_none())

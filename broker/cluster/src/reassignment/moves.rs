@@ -71,10 +71,10 @@ pub(crate) fn next_member_change(facts: &GroupFacts<'_>) -> Option<MemberChange>
     };
     let live_learners = || learners.iter().copied().filter(|disk| is_alive(*disk));
     let is_copying = |disk| !members.is_caught_up(disk) && !(facts.lacks_space)(disk);
-    let original = topic.moves.get(&index).filter(|_| !failed_over);
+    let original = topic.moves.get(&index);
     let targets = match state.remote.restores.contains_key(&TopicId(topic.id)) && !failed_over {
         true => restore_targets(members, assigned.to_vec(), is_alive),
-        false if failed_over || original.is_some() => assigned.to_vec(),
+        false if original.is_some() => assigned.to_vec(),
         false => interim_targets(members, assigned.to_vec(), is_alive),
     };
     // A target that a later reassignment has replaced would take its share of the throttle until the end.
@@ -87,7 +87,7 @@ pub(crate) fn next_member_change(facts: &GroupFacts<'_>) -> Option<MemberChange>
     let step = obsolete
         .map(Step::RemoveLearner)
         .or_else(|| partition_step(members, &targets, leader, is_ready))
-        .or_else(|| restore_voter_count(members, &targets, original?.len(), leader, is_alive));
+        .or_else(|| restore_voter_count(members, &targets, original?.len(), leader, is_ready));
     Some(MemberChange {
         kind,
         purpose,
@@ -96,3 +96,7 @@ pub(crate) fn next_member_change(facts: &GroupFacts<'_>) -> Option<MemberChange>
         step,
     })
 }
+
+#[cfg(test)]
+#[path = "moves_tests.rs"]
+mod tests;

@@ -111,8 +111,9 @@ fn may_vote(now: &Members, learner: DiskId) -> bool {
     now.is_caught_up(learner) && matched.is_some_and(|at| at + 1 >= now.membership_version)
 }
 
-/// Promotes one target of a waiting reassignment if the partition has fewer voters than both its `original_replicas` and its
-/// target. A superseded reassignment can have shrunk it, and the new one may wait for a dead broker indefinitely.
+/// Promotes one learner, if possible a target of the waiting reassignment, if the partition has fewer voters than both its
+/// `original_replicas` and its target. A superseded reassignment or a two-replica failover can have shrunk it, and the
+/// reassignment may wait for a dead broker indefinitely.
 pub fn restore_voter_count(
     now: &Members,
     wanted: &[DiskId],
@@ -127,8 +128,8 @@ pub fn restore_voter_count(
         return None;
     }
     let is_ready = |disk: &&DiskId| alive(**disk) && may_vote(now, **disk);
-    let learners = wanted.iter().filter(|disk| now.learners.contains(disk));
-    let promoted = learners.filter(is_ready).take(1);
+    let targets = wanted.iter().filter(|disk| now.learners.contains(disk));
+    let promoted = targets.chain(&now.learners).filter(is_ready).take(1);
     let voters = now.voters.iter().chain(promoted).copied().collect_btree();
     vote(now, voters, |disk| {
         *disk == me || (alive(*disk) && now.is_caught_up(*disk))
