@@ -734,31 +734,6 @@ impl Log {
             Ok(found)
         })
     }
-
-    /// The first `limit` index entries with a payload of `length` bytes that end after
-    /// `from_offset` and begin before `limit_offset`.
-    ///
-    /// # Errors
-    /// If a segment's index is damaged or cannot be read.
-    pub fn index_entries_of_length(
-        &self,
-        length: usize,
-        from_offset: i64,
-        limit_offset: i64,
-        limit: usize,
-    ) -> Result<Vec<IndexEntry>, ReadError> {
-        self.0.read_with_retries(|| {
-            let mut found = Vec::new();
-            let fits = |index_entry: &IndexEntry, _| {
-                if index_entry.length as usize == length {
-                    found.push(*index_entry);
-                }
-                found.len() >= limit
-            };
-            self.0.scan(from_offset, limit_offset, |_| true, fits)?;
-            Ok(found)
-        })
-    }
 }
 
 impl LogInner {
