@@ -1,6 +1,7 @@
 """One cluster of a history: its brokers, their builds and settings, and `logctl`."""
 
 import json
+import math
 import pathlib
 import re
 import subprocess
@@ -30,6 +31,8 @@ SETTINGS = {
 }
 # A restore brings back the share group's member, which keeps its partitions until its session expires.
 BUSY_SETTINGS = {"share.session_timeout_ms": 10_000, "share.min_session_timeout_ms": 10_000}
+# The errors of a logctl whose first connection is refused, or is closed by the broker's end.
+NOT_CONNECTED = ("error: cannot reach ", "error: connection to ")
 # Only the user whose permissions are tested logs in.
 SECURED = {"auth.acls": "on", "auth.super_users": "User:ANONYMOUS", "auth.required": "false", "auth.mechanisms": "PLAIN", "auth.cleartext_without_tls": "true"}
 
@@ -62,6 +65,7 @@ class Deployment(Cluster):
         self.environment, self.deadline, self.home, self.bucket = environment, environment.deadline, home, home / "bucket"
         self.builds: dict[Logd, Build] = dict.fromkeys(nodes, build)
         self.level = build.level
+        self.launched_at = math.inf  # the monotonic time of the last launch's end, unless a shutdown has begun since
         self.replication_factor = min(size, 3)
         self.settings: dict[str, object] = {
             **SETTINGS, **(SECURED if setup.acls != "off" else {}), **({"remote.url": f"file://{self.bucket}"} if setup.bucket else {}),
@@ -103,6 +107,7 @@ class Deployment(Cluster):
             node.settings = {f"LOGD_{name.replace('.', '__').upper()}": str(value) for name, value in settings.items()}
             node.start(wait=False)
         self.wait("a broker does not become ready", lambda: all(node.page("/readyz") == 200 for node in self.all_nodes if not node.expected_end))
+        self.launched_at = time.monotonic()
 
     def create(self) -> None:
         self.launch(self.all_nodes)
@@ -113,6 +118,7 @@ class Deployment(Cluster):
             self.eventually(lambda: self.logctl("cluster", "config", "set", "logd.backup.enable=false"))  # or local topics fail every backup
 
     def shut_down(self, nodes: Iterable[Logd], signal: str) -> None:
+        self.launched_at = math.inf
         for node in nodes:
             if signal == "KILL":
                 node.kill()
@@ -158,7 +164,12 @@ class Deployment(Cluster):
         return done
 
     def logctl(self, *arguments: object) -> str:
+        """A command that finds the only broker restarting fails before it sends a request, so it is repeated after the restart."""
+        began = time.monotonic()
         done = self.try_logctl(*arguments)
+        if len(self.brokers) == 1 and self.launched_at > began and done.stderr.startswith(NOT_CONNECTED) and not done.stdout:
+            self.wait("the only broker does not return", lambda: self.launched_at < math.inf)
+            done = self.try_logctl(*arguments)
         if done.returncode:
             raise Pending(f"`{arguments[0]} {arguments[1]}` exits with {done.returncode}", f"{done.stdout[-600:]}{done.stderr[-600:]}")
         return done.stdout
