@@ -189,6 +189,9 @@ def main():
         prepare(source)
         mirror = MirrorMaker(options, source.bootstrap, target.bootstrap)
         running.callback(mirror.stop)
+        # Its start takes minutes on a busy machine, and must not count against the time for copying.
+        until(600, lambda: f"MirrorMaker starts its connectors:\n{mirror.log_tail()}",
+              lambda: "old.checkpoints.internal" in target.admin.list_topics(timeout=60).topics, pause=1)
         with report.test("mirror/what is there"):
             all_arrives(source, target)
         with report.test("mirror/what changes meanwhile"):
