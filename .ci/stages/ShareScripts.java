@@ -22,10 +22,11 @@ import org.apache.kafka.common.requests.RequestHeader;
 import org.apache.kafka.common.requests.RequestUtils;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** BOOTSTRAP SEEDS: two members send seeded requests, valid and invalid, to one broker. Prints each with its outcome. */
+/** BOOTSTRAP SEEDS RELEASE_WAIT_MS: two members send seeded requests, valid and invalid, to one broker. Prints each with its outcome. */
 public class ShareScripts {
     static final int RECORDS = 20;
     static final int STEPS = 25;
+    static long releaseWaitMs;
 
     static class Member {
         final Socket socket;
@@ -101,14 +102,15 @@ public class ShareScripts {
             for (int count = random.nextInt(4) / 3; count >= 0; count--) types.add((byte) (kind == 5 ? random.nextInt(7) : 1 + random.nextInt(4)));
             if (kind == 6 && epoch > 0) sessionEpoch = -1;
             var outcome = acknowledge(first, last, types, sessionEpoch);
-            // Kafka releases a closed session's records in the background.
-            if (sessionEpoch == -1) Thread.sleep(200);
+            // Kafka releases a closed session's records in the background, and no request shows when it has.
+            if (sessionEpoch == -1) Thread.sleep(releaseWaitMs);
             if (outcome.equals("error 0 partition error 0") && !types.contains((byte) 4)) acquired.removeIf(offset -> first <= offset && offset <= last);
             return "acknowledge " + first + " to " + last + " as " + types + " in epoch " + sessionEpoch + ": " + outcome;
         }
     }
 
     public static void main(String[] arguments) throws Exception {
+        releaseWaitMs = Long.parseLong(arguments[2]);
         Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "linger.ms", "1000");
         try (var admin = Admin.create(settings); var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
             for (int seed = 0; seed < Integer.parseInt(arguments[1]); seed++) {

@@ -171,15 +171,23 @@ def power_cuts(options: argparse.Namespace, report: Report) -> None:
 
 def differential(options: argparse.Namespace, report: Report) -> None:
     small = {"offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1}
-    responses = []
-    for broker in (brokers.Kafka(pathlib.Path(options.tools, "java"), options.scratch, small), brokers.make(options)):
+
+    def responses(broker: brokers.Kafka | brokers.Logd | brokers.Cluster, release_wait_ms: int) -> list[str]:
         broker.start()
         try:
-            command = [*java_program(options, "ShareScripts"), broker.bootstrap, "20"]
-            responses.append(subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, timeout=10 * DEADLINE).stdout.splitlines())
+            command = [*java_program(options, "ShareScripts"), broker.bootstrap, "20", str(release_wait_ms)]
+            return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, timeout=10 * DEADLINE).stdout.splitlines()
         finally:
             broker.stop()
-    expected, actual = responses
+
+    def kafka() -> brokers.Kafka:
+        return brokers.Kafka(pathlib.Path(options.tools, "java"), options.scratch, small)
+
+    expected, actual = responses(kafka(), 200), responses(brokers.make(options), 200)
+    if actual != expected:
+        # On a busy machine Kafka can release a closed session's records too late. logd's responses are never taken again.
+        print("the responses differ, so Kafka runs again with more time to release records")
+        expected = responses(kafka(), 2_000)
     with report.test(f"share-groups/{len(expected)}-responses-equal-kafkas"):
         assert actual and actual == expected, "\n".join(list(difflib.unified_diff(expected, actual, "kafka", "logd", lineterm="", n=6))[:150])
     report.finish()
