@@ -191,7 +191,7 @@ impl Node {
                 Err(_) => std::future::pending().await,
             },
             task = self.tasks.failed() => format!("the background task {task} panicked"),
-            outgrown = self.cluster.metadata.outgrown() => outgrown.to_string(),
+            unsupported = self.cluster.metadata.unsupported_level() => unsupported.to_string(),
             () = self.cluster.lifecycle.replaced_by_copy() => {
                 "another process has registered as this broker, with a copy of its data directory".to_owned()
             }

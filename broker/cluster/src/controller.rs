@@ -12,8 +12,8 @@ use super::leaders::manager::LeadershipManager;
 use super::leaders::policy::transfer::TransferReason;
 use super::leaders::table::LeaderTable;
 use super::liveness::BrokerLiveness;
-use super::metadata::command::{BrokerInfo, Command, Duty};
-use super::metadata::features::Told;
+use super::metadata::command::{BrokerInfo, Command, LifecycleState};
+use super::metadata::features::SupportedLevels;
 use super::metadata::level::FeatureLevel;
 use super::metadata::state::ClusterState;
 use super::metadata_client::MetadataClient;
@@ -138,7 +138,7 @@ impl Controller {
         }
     }
 
-    fn supported_levels(&self, view: &ClusterState) -> Told {
+    fn supported_levels(&self, view: &ClusterState) -> SupportedLevels {
         let peer_states = self.detector.states();
         let alive = peer_states.into_iter().filter_map(|(disk, s)| match s {
             PeerState::Alive {
@@ -171,7 +171,7 @@ impl Controller {
     pub fn missing_metadata_voters(&self) -> usize {
         let view = self.metadata.view();
         let brokers = view.brokers.values();
-        let staying = brokers.filter(|b| view.duty(b.id) != Duty::Leaving);
+        let staying = brokers.filter(|b| view.lifecycle(b.id) != LifecycleState::Leaving);
         let disks = staying.map(|b| b.replica).collect();
         missing_metadata_voters(&self.metadata.group.members(), &disks)
     }
@@ -299,9 +299,13 @@ impl Controller {
             if self.liveness.disk_is_slow(node) {
                 return Some(format!("the disk of broker {node} is slow or full"));
             }
-            if !state.is_witness(node) && matches!(state.duty(node), Duty::Draining | Duty::Leaving)
+            if !state.is_witness(node)
+                && matches!(
+                    state.lifecycle(node),
+                    LifecycleState::Draining | LifecycleState::Leaving
+                )
             {
-                return Some(format!("broker {node} is {}", state.duty(node).name()));
+                return Some(format!("broker {node} is {}", state.lifecycle(node).name()));
             }
         }
         if self.missing_metadata_voters() > 0 {
@@ -312,7 +316,7 @@ impl Controller {
                 let problem = match self.leaders.get(&topic.id, index) {
                     // Its new replicas are expected to lag.
                     _ if topic.moves.contains_key(&index) => continue,
-                    Some(claim) if claim.is_kept_by(state, replicas) => continue,
+                    Some(claim) if claim.is_in_sync_on(state, replicas) => continue,
                     Some(_) => "under-replicated",
                     None => "offline",
                 };
@@ -349,7 +353,7 @@ fn next_quorum_step(
     alive: impl Fn(DiskId) -> bool + Copy,
 ) -> Option<Step> {
     let brokers: BTreeSet<DiskId> = view.brokers.values().map(|b| b.replica).collect_btree();
-    let leaving = |b: &&BrokerInfo| view.duty(b.id) == Duty::Leaving;
+    let leaving = |b: &&BrokerInfo| view.lifecycle(b.id) == LifecycleState::Leaving;
     let leaving: BTreeSet<DiskId> = view
         .brokers
         .values()

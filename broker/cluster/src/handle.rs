@@ -33,7 +33,7 @@ use super::reassignment::copies::CopyMonitor;
 use super::reassignment::planner::ReassignmentPlanner;
 use super::replica_controller::ReplicaController;
 use super::replicas::acknowledged::AcknowledgedPositions;
-use super::replicas::reconcile::{ReplicaReconciler, SpecOf};
+use super::replicas::reconcile::{ReplicaReconciler, SpecFactory};
 use crate::data_dir::DataDir;
 use logd_base::config::live::DynamicConfig;
 use logd_base::tasks::TaskSupervisor;
@@ -297,7 +297,7 @@ impl Cluster {
         &self,
         storage: Disk,
         data_dir: DataDir,
-        spec: SpecOf,
+        spec: SpecFactory,
         claims: Arc<ClaimQueue>,
         done: watch::Sender<u64>,
     ) -> ReplicaReconciler {

@@ -42,7 +42,7 @@ mod takeover;
 
 pub use admin::access::{AccessAdmin, AlterAccessError};
 pub use admin::add_partitions::{CreatePartitionsError, NewPartitions};
-pub use admin::brokers::{BrokerAdmin, DutyError, TrustError, UnregisterError};
+pub use admin::brokers::{BrokerAdmin, LifecycleError, TrustError, UnregisterError};
 pub use admin::group_settings::AlterGroupError;
 pub use admin::reassignments::{MoveError, MoveResults, ReassignmentAdmin};
 pub use admin::replication_factor::ReplicationFactorError;
@@ -61,9 +61,13 @@ pub use controller::Controller;
 pub use data_dir::DataDir;
 pub use failover::FailoverStatus;
 pub use failover::host::TwoReplicaFailover;
-pub use forced_recovery::metadata::{Rescue, RescueError, RescueRefusal};
+pub use forced_recovery::metadata::{
+    MetadataRecovery, MetadataRecoveryError, MetadataRecoveryRefusal,
+};
 pub use forced_recovery::partition::{PartitionRecovery, RecoverError};
-pub use forced_recovery::rules::{Choice, Held, RecoveryRefusal, decide as decide_recovery};
+pub use forced_recovery::rules::{
+    RecoveryRefusal, ReplicaReport, SurvivorChoice, decide as decide_recovery,
+};
 pub use freshness::MetadataFreshness;
 pub use handle::{Cluster, ClusterParts};
 pub use identity::BrokerIdentity;
@@ -89,16 +93,16 @@ pub use membership::start_status::StartStatus;
 pub use metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 pub use metadata::changes::deleted_topics;
 pub use metadata::command::{
-    Addition, Alteration, BrokerAlteration, BrokerInfo, Command, ConfigChange, Duty, Forced,
-    GroupAlteration, MirrorCommand, Move, MoveRefusal, PRODUCER_ID_BLOCK, PlacementRepair,
-    Recovery, Refusal, RemoteCommand, TopicId, TopicRecord,
+    Alteration, BrokerAlteration, BrokerInfo, Command, ConfigChange, ForcedRecovery,
+    GroupAlteration, LifecycleState, MirrorCommand, Move, MoveRefusal, PRODUCER_ID_BLOCK,
+    PartitionAddition, PlacementRepair, Recovery, Refusal, RemoteCommand, TopicId, TopicRecord,
 };
 pub use metadata::configs::{AlterTopicError, GROUPS_MAX};
 pub use metadata::failovers::Failover;
-pub use metadata::features::Told;
+pub use metadata::features::SupportedLevels;
 pub use metadata::inventory::{Coverage, StoredKind};
 pub use metadata::level::{AboveLevel, BUILD, FeatureLevel};
-pub use metadata::machine::{METADATA_LOG, METADATA_TOPIC, Metadata, Outgrown, View};
+pub use metadata::machine::{METADATA_LOG, METADATA_TOPIC, Metadata, UnsupportedLevel, View};
 pub use metadata::mirror_state::{
     COPIED_OFFSET_EPOCH, LinkOptions, MIRROR_CLIENT_ID, MirrorLink, MirrorLoss, MirrorState,
     MirrorTopic,
@@ -111,7 +115,7 @@ pub use metadata::remote_state::{
     TopicRestore,
 };
 pub use metadata::state::{ClusterState, GroupSettings, Topic};
-pub use metadata::targets::Moving;
+pub use metadata::targets::Reassignment;
 pub use metadata_client::{MemberState, MetadataClient, QuorumState};
 pub use peer_requests::PeerRequestRouter;
 pub use placement_controller::decommission::Decommissioner;
@@ -121,7 +125,7 @@ pub use producer_ids::{ProducerIdAllocator, ProducerIdError};
 pub use query::{BrokerQuery, QUERY_RESPONSE_BYTES_MAX, QueryError};
 pub use reassignment::copies::sum_copies;
 pub use reassignment::plan::BlockedPartitions;
-pub use reassignment::slots::MOVING_AT_ONCE;
-pub use replicas::reconcile::{Action, ReplicaReconciler, SpecOf, diff};
+pub use reassignment::slots::CONCURRENT_COPIES_MAX;
+pub use replicas::reconcile::{ReplicaAction, ReplicaReconciler, SpecFactory, diff};
 pub use replicas::stale_disk::StaleDiskCheck;
 pub use start::start_cluster;

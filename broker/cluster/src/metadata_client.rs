@@ -7,11 +7,12 @@ use super::command_error::CommandError;
 use super::identity::BrokerIdentity;
 use super::lineage::{Lineage, MetadataSuperseded};
 use super::metadata::command::{
-    Answer, BrokerInfo, Command, MoveRefusal, PRODUCER_ID_BLOCK, Refusal, RemoteCommand, UNASSIGNED,
+    BrokerInfo, Command, CommandResult, MoveRefusal, PRODUCER_ID_BLOCK, Refusal, RemoteCommand,
+    UNASSIGNED,
 };
 use super::metadata::features::level_hold;
 use super::metadata::level::{AboveLevel, FeatureLevel};
-use super::metadata::machine::{Metadata, Outgrown, View, ViewPublisher, encode};
+use super::metadata::machine::{Metadata, UnsupportedLevel, View, ViewPublisher, encode};
 use super::metadata::state::ClusterState;
 use super::takeover::refuse_takeover;
 use bytes::Bytes;
@@ -243,7 +244,7 @@ impl MetadataClient {
     ) -> BoxFuture<'_, Result<Vec<Result<(), MoveRefusal>>, CommandError>> {
         Box::pin(async move {
             match self.propose_and_apply(&command).await? {
-                Answer::Moves { refused } => Ok(refused
+                CommandResult::Moves { refused } => Ok(refused
                     .into_iter()
                     .map(|why| why.map_or(Ok(()), Err))
                     .collect()),
@@ -268,7 +269,7 @@ impl MetadataClient {
             .propose_and_apply(&Command::AllocateProducerIds { node })
             .await?
         {
-            Answer::ProducerIds { first } => Ok(first..first + PRODUCER_ID_BLOCK),
+            CommandResult::ProducerIds { first } => Ok(first..first + PRODUCER_ID_BLOCK),
             other => Err(error_of(other)),
         }
     }
@@ -283,24 +284,29 @@ impl MetadataClient {
             .propose_indexed(&Command::registration(broker, is_witness))
             .await?
         {
-            (Answer::Registered { node: node_id }, index) => Ok(Registration { node_id, index }),
+            (CommandResult::Registered { node: node_id }, index) => {
+                Ok(Registration { node_id, index })
+            }
             (other, _) => Err(error_of(other)),
         }
     }
 
-    async fn propose_and_apply(&self, command: &Command) -> Result<Answer, ProposeError> {
-        let (answer, index) = self.propose_indexed(command).await?;
+    async fn propose_and_apply(&self, command: &Command) -> Result<CommandResult, ProposeError> {
+        let (result, index) = self.propose_indexed(command).await?;
         let mut view = self.view.clone();
         let here = view.wait_for(|state| state.applied >= index);
         match tokio::time::timeout(PROPOSAL_TIMEOUT, here).await {
-            Ok(_) => Ok(answer),
+            Ok(_) => Ok(result),
             // It is committed, but not applied here yet: this broker still shows the older state.
             Err(_) => Err(ProposeError::Unknown),
         }
     }
 
     /// Returns the entry's index too, and does not wait until it is applied here.
-    async fn propose_indexed(&self, command: &Command) -> Result<(Answer, u64), ProposeError> {
+    async fn propose_indexed(
+        &self,
+        command: &Command,
+    ) -> Result<(CommandResult, u64), ProposeError> {
         let mut roles = self.group.role_changes();
         let retry_until = tokio::time::Instant::now() + PROPOSAL_TIMEOUT;
         // The last attempt also gets the time to be refused.
@@ -309,7 +315,7 @@ impl MetadataClient {
             roles.mark_unchanged();
             match tokio::time::timeout_at(deadline, self.propose_once(command)).await {
                 Ok(Err(ProposeError::NotLeader { .. } | ProposeError::LeaseExpired)) => {}
-                Ok(answer) => return answer,
+                Ok(result) => return result,
                 Err(_) => return Err(ProposeError::Unknown),
             }
             // There may be an election under way.
@@ -334,7 +340,7 @@ impl MetadataClient {
         }
     }
 
-    async fn propose_once(&self, command: &Command) -> Result<(Answer, u64), ProposeError> {
+    async fn propose_once(&self, command: &Command) -> Result<(CommandResult, u64), ProposeError> {
         let role = self.group.role();
         let leader = role.leader.filter(|l| *l != self.disk);
         let stopped = |e: serde_json::Error| ProposeError::Stopped(e.to_string());
@@ -345,7 +351,10 @@ impl MetadataClient {
         };
         let state = self.view();
         if let Some(why) = state.unreadable_at(leader, command) {
-            return Ok((Answer::Refused(Refusal::AboveLevel(why)), state.applied));
+            return Ok((
+                CommandResult::Refused(Refusal::AboveLevel(why)),
+                state.applied,
+            ));
         }
         let not_leader = ProposeError::NotLeader {
             leader: Some(leader),
@@ -366,8 +375,8 @@ impl MetadataClient {
         };
         match response {
             Ok(response) if response.failed.is_empty() => {
-                let answer = serde_json::from_slice(&response.answer).map_err(stopped)?;
-                Ok((answer, response.index))
+                let result = serde_json::from_slice(&response.answer).map_err(stopped)?;
+                Ok((result, response.index))
             }
             Ok(response) if response.retriable => Err(not_leader),
             Err(
@@ -388,7 +397,7 @@ impl MetadataClient {
         &self,
         command: &Command,
         payload: Bytes,
-    ) -> Result<(Answer, u64), ProposeError> {
+    ) -> Result<(CommandResult, u64), ProposeError> {
         self.await_feature_level(command).await;
         // Read the role first: once it says that we lead, the state is as new as the log.
         let role = self.group.role();
@@ -403,18 +412,19 @@ impl MetadataClient {
             }
             let controller = self.identity.to_wire();
             if let Some(why) = refuse_takeover(holder, new, &controller, &self.peers).await {
-                return Ok((Answer::Refused(why), state.applied));
+                return Ok((CommandResult::Refused(why), state.applied));
             }
         }
         match state.admits(command) {
             Ok(()) => {
                 let unapplied = self.lock_if_changes_settings(command).await;
                 let pending = self.group.propose(Proposal::data(payload, 1, -1)).await?;
-                await_answer(release_when_resolved(unapplied, pending)).await
+                await_result(release_when_resolved(unapplied, pending)).await
             }
-            Err(why) if role.serving => {
-                Ok((Answer::Refused(Refusal::AboveLevel(why)), state.applied))
-            }
+            Err(why) if role.serving => Ok((
+                CommandResult::Refused(Refusal::AboveLevel(why)),
+                state.applied,
+            )),
             Err(_) => Err(ProposeError::NotLeader {
                 leader: role.leader,
             }),
@@ -453,7 +463,7 @@ impl MetadataClient {
         let proposal = Proposal::data(payload, 1, -1);
         let pending = self.group.propose_in_term(proposal, role.term).await?;
         drop(exclusive);
-        without_output(await_answer(pending).await?.0).map(|()| true)
+        without_output(await_result(pending).await?.0).map(|()| true)
     }
 
     /// The level at which operators hold the cluster; 0 if they set nothing.
@@ -524,16 +534,18 @@ impl MetadataClient {
         };
         if let (Command::RegisterBroker(info) | Command::RegisterWitness(info), Some(names)) =
             (&command, by)
-            && let Err(why) = self.view().vouch(names, info.replica, Some(&info.rpc))
+            && let Err(why) = self
+                .view()
+                .check_certificate(names, info.replica, Some(&info.rpc))
         {
             return failed(why.to_string(), false);
         }
         // The payload is written as it came: it may have fields of a newer build that this one does
         // not read.
         match self.propose_as_leader(&command, payload).await {
-            Ok((answer, index)) => match serde_json::to_vec(&answer) {
-                Ok(answer) => ProposeResponse {
-                    answer: answer.into(),
+            Ok((result, index)) => match serde_json::to_vec(&result) {
+                Ok(result) => ProposeResponse {
+                    answer: result.into(),
                     index,
                     ..ProposeResponse::default()
                 },
@@ -667,11 +679,11 @@ impl MetadataClient {
     }
 
     /// Resolves when the cluster is at a feature level that this build does not understand.
-    pub async fn outgrown(&self) -> Outgrown {
+    pub async fn unsupported_level(&self) -> UnsupportedLevel {
         let (mut view, build) = (self.view.clone(), self.build());
         let raised = view.wait_for(|state| state.features > build);
         match raised.await.map(|state| state.features) {
-            Ok(level) => Outgrown { build, level },
+            Ok(level) => UnsupportedLevel { build, level },
             Err(_) => std::future::pending().await,
         }
     }
@@ -695,20 +707,20 @@ pub(super) async fn propose_locally(
 ) -> Result<(), CommandError> {
     let payload = encode(command).map_err(|e| ProposeError::Stopped(e.to_string()))?;
     let pending = group.propose(Proposal::data(payload, 1, -1)).await?;
-    without_output(await_answer(pending).await?.0)
+    without_output(await_result(pending).await?.0)
 }
 
-fn without_output(answer: Answer) -> Result<(), CommandError> {
-    match answer {
-        Answer::Done => Ok(()),
+fn without_output(result: CommandResult) -> Result<(), CommandError> {
+    match result {
+        CommandResult::Done => Ok(()),
         other => Err(error_of(other)),
     }
 }
 
 /// The error for an answer that is not the output of its command.
-fn error_of(answer: Answer) -> CommandError {
-    match answer {
-        Answer::Refused(why) => CommandError::Refused(why),
+fn error_of(result: CommandResult) -> CommandError {
+    match result {
+        CommandResult::Refused(why) => CommandError::Refused(why),
         other => {
             ProposeError::Stopped(format!("the command cannot have the result {other:?}")).into()
         }
@@ -731,13 +743,13 @@ fn release_when_resolved(
     Box::pin(async { resolved.await.unwrap_or(Err(ProposeError::Unknown)) })
 }
 
-async fn await_answer(
+async fn await_result(
     pending: impl Future<Output = Result<ApplyResult, ProposeError>>,
-) -> Result<(Answer, u64), ProposeError> {
+) -> Result<(CommandResult, u64), ProposeError> {
     let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, pending)
         .await
         .map_err(|_| ProposeError::Unknown)??;
-    let answer = serde_json::from_slice(&outcome.response);
-    let answer = answer.map_err(|e| ProposeError::Stopped(e.to_string()))?;
-    Ok((answer, outcome.index))
+    let result = serde_json::from_slice(&outcome.response);
+    let result = result.map_err(|e| ProposeError::Stopped(e.to_string()))?;
+    Ok((result, outcome.index))
 }

@@ -190,7 +190,7 @@ impl PeerRequestHandler for PeerRequestRouter {
             return Ok(());
         };
         drop(early);
-        let checked = cluster.view().vouch(names, disk, address);
+        let checked = cluster.view().check_certificate(names, disk, address);
         checked.map_err(|why| why.to_string())?;
         if let Some(name) = names.first() {
             cluster.controller.record_certificate(disk, name);
@@ -331,6 +331,6 @@ impl PeerRequestHandler for PeerRequestRouter {
     }
 
     fn on_claims(&self, leaders: rpc::Leaders) {
-        self.leaders.note(leaders);
+        self.leaders.record(leaders);
     }
 }

@@ -97,9 +97,9 @@ async fn enter_cluster(
     let node_id = tokio::select! {
         biased;
         // A level that is too high also ends the metadata group, but this error says better why.
-        outgrown = metadata.outgrown() => return Err(outgrown.into()),
+        unsupported = metadata.unsupported_level() => return Err(unsupported.into()),
         entered = Box::pin(entering) => entered?,
-        surpassed = context.identity.superseded() => return Err(surpassed.into()),
+        superseded = context.identity.superseded() => return Err(superseded.into()),
         never = announce_address(&context.peers, &spec.seeds) => match never {},
         // After a restart of all brokers, none votes before the others have told it what it had
         // acknowledged.

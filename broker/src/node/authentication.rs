@@ -48,7 +48,7 @@ pub(super) async fn create_first_users(
         return Ok(());
     }
     // The file is not even read later on, so it can be deleted.
-    if cluster.view().takes_first_users() {
+    if cluster.view().accepts_first_users() {
         let config = config.clone();
         let derive = move || {
             let list = FirstUserList::read(&config)?;

@@ -18,7 +18,7 @@ fn lacks_replicas(cluster: &Cluster, view: &ClusterState, partition: &Partition)
     let claim = cluster.leaders.get(&id, index);
     wanted
         .zip(claim)
-        .is_some_and(|(wanted, claim)| !claim.is_kept_by(view, wanted))
+        .is_some_and(|(wanted, claim)| !claim.is_in_sync_on(view, wanted))
 }
 
 /// Whether another broker leads the partition with a live majority. The replica's Raft state cannot

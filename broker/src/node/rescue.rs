@@ -5,7 +5,7 @@
 use super::disk::disk_options;
 use super::stored_config::initial_rpc_tls;
 use crate::cluster::DataDir;
-use crate::cluster::{Lineage, MembershipFile, Rescue, RescueError};
+use crate::cluster::{Lineage, MembershipFile, MetadataRecovery, MetadataRecoveryError};
 use crate::config::start::{Config, TlsMode};
 use crate::peers::{Connector, PeerTls};
 use crate::tls::CertificateReloader;
@@ -32,7 +32,7 @@ pub enum RecoverError {
     #[error("the task that opens the data directory failed: {0}")]
     Task(#[from] tokio::task::JoinError),
     #[error(transparent)]
-    Rescue(#[from] RescueError),
+    Rescue(#[from] MetadataRecoveryError),
 }
 
 /// Describes what would be done, and does it if that is accepted. Then it returns the new lineage
@@ -71,11 +71,11 @@ async fn recover(
     tell: &dyn Fn(&str),
 ) -> Result<Option<Lineage>, RecoverError> {
     let data_dir = config.node.data_dir.clone();
-    // The card is read before the disk is opened: a directory that belongs to no broker stays as it
-    // is.
-    let card = MembershipFile::read(&DataDir::local(&data_dir)).map_err(RescueError::from)?;
-    if card.is_none() {
-        return Err(RescueError::NoCard(data_dir.display().to_string()).into());
+    // The membership file is read before the disk is opened: a directory that belongs to no broker stays as it is.
+    let membership =
+        MembershipFile::read(&DataDir::local(&data_dir)).map_err(MetadataRecoveryError::from)?;
+    if membership.is_none() {
+        return Err(MetadataRecoveryError::NoMembershipFile(data_dir.display().to_string()).into());
     }
     let (path, options) = (data_dir.clone(), disk_options(&config.storage));
     let opening =
@@ -91,12 +91,12 @@ async fn recover(
         }
     })?;
     let connector = connector(config, initial_rpc_tls(config, &disk).await?)?;
-    let rescue = Rescue::plan(&data_dir, &disk, &config.node.seeds, &connector).await?;
-    tell(&rescue.show().to_string());
-    let done = match (accepted, rescue.show().refusal()) {
-        (false, Some(refusal)) => Err(RescueError::Refused(refusal.clone())),
+    let recovery = MetadataRecovery::plan(&data_dir, &disk, &config.node.seeds, &connector).await?;
+    tell(&recovery.summary().to_string());
+    let done = match (accepted, recovery.summary().refusal()) {
+        (false, Some(refusal)) => Err(MetadataRecoveryError::Refused(refusal.clone())),
         (false, None) => Ok(None),
-        (true, _) => rescue.carry_out(&data_dir).await.map(Some),
+        (true, _) => recovery.execute(&data_dir).await.map(Some),
     };
     let closed = tokio::task::spawn_blocking(move || disk.close()).await?;
     let done = done?;

@@ -70,22 +70,22 @@ pub(super) async fn unless_surpassed<T>(
     start: impl Future<Output = Result<T, StartError>>,
 ) -> Result<T, StartError> {
     let started = start.await;
-    if let Err(StartError::Cluster(cluster::ClusterStartError::Surpassed(surpassed))) = &started {
-        let why = exec(*surpassed).await;
+    if let Err(StartError::Cluster(cluster::ClusterStartError::Superseded(superseded))) = &started {
+        let why = exec(*superseded).await;
         error!("{why}");
     }
     started
 }
 
 /// Restarts the process. Returns only if that fails, with the reason why the process must end.
-pub(super) async fn exec(surpassed: MetadataSuperseded) -> String {
+pub(super) async fn exec(superseded: MetadataSuperseded) -> String {
     let restarts = std::env::var(RESTARTS_VARIABLE).ok();
     let restarts = restarts.as_deref().and_then(Restarts::parse);
-    let (next, pause) = next(restarts, surpassed.theirs);
-    warn!("{surpassed}");
+    let (next, pause) = next(restarts, superseded.theirs);
+    warn!("{superseded}");
     tokio::time::sleep(pause).await;
     let failed = exec_with(RESTARTS_VARIABLE, &next.to_string());
-    format!("{surpassed}. It cannot restart by itself: {failed}")
+    format!("{superseded}. It cannot restart by itself: {failed}")
 }
 
 /// Replaces the process with a new start, which finds `value` in `variable`. Returns only if that fails.

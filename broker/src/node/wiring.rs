@@ -2,7 +2,7 @@
 
 use super::Bound;
 use super::member::Member;
-use crate::cluster::{BrokerSpec, ClaimQueue, SpecOf, Topic};
+use crate::cluster::{BrokerSpec, ClaimQueue, SpecFactory, Topic};
 use crate::config::address::join_host_port;
 use crate::config::start::Config;
 use crate::partition::PartitionSpec;
@@ -39,7 +39,7 @@ pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
 }
 
 /// How a replica of a topic's partition is opened here.
-pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecOf {
+pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecFactory {
     let (links, clock) = (member.links.clone(), member.clock.clone());
     let detector = Arc::new(member.peers.detector().clone());
     let mut object_links = links.clone();
@@ -58,7 +58,7 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
         index,
         replica: cluster.disk(),
         node_of: node_of.clone(),
-        initial_voters: topic.founders(&cluster.view(), index),
+        initial_voters: topic.initial_voters(&cluster.view(), index),
         floor: 0,
         generation: topic.generation(index),
         recovery_term: topic.recoveries.get(&index).map_or(0, |r| r.term),
@@ -67,7 +67,7 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
         internal: topic.internal
             && topic.name != crate::partition::OBJECT_DATA_TOPIC
             && !topic.is_schema_registry(),
-        bootstraps: topic.founder(&cluster.view(), index) == Some(cluster.disk()),
+        bootstraps: topic.bootstrap_disk(&cluster.view(), index) == Some(cluster.disk()),
         leases: detector.clone(),
         timers: ElectionTimers::None,
         links: match topic.internal && topic.name == crate::partition::OBJECT_DATA_TOPIC {

@@ -2,7 +2,9 @@
 //! wrong.
 
 use super::Ready;
-use crate::cluster::{BrokerInfo, ClusterState, Duty, MemberState, QueryError, QuorumState};
+use crate::cluster::{
+    BrokerInfo, ClusterState, LifecycleState, MemberState, QueryError, QuorumState,
+};
 use futures_util::future::join_all;
 use logd_proto::rpc::admin::{self as api};
 use std::sync::atomic::Ordering;
@@ -20,9 +22,9 @@ fn role(quorum: &QuorumState, member: Option<&MemberState>, node: i32) -> &'stat
 }
 
 fn duty(view: &ClusterState, node: i32) -> String {
-    match (view.is_witness(node), view.duty(node)) {
+    match (view.is_witness(node), view.lifecycle(node)) {
         (false, duty) => duty.name().to_owned(),
-        (true, Duty::Active) => "witness".to_owned(),
+        (true, LifecycleState::Active) => "witness".to_owned(),
         (true, duty) => format!("witness, {}", duty.name()),
     }
 }
@@ -126,7 +128,7 @@ impl Ready {
             brokers: brokers.collect(),
             topics: view.topics.len() as u32,
             partitions: view.partitions() as u32,
-            moving: view.moving().count() as u32,
+            moving: view.reassignments().count() as u32,
             feature_level: view.features.number(),
             feature_level_max: self.cluster.controller.feature_level_max(),
             metadata_generation: self.cluster.metadata.lineage().generation,
@@ -231,7 +233,7 @@ impl Ready {
                     leaderless.push(name);
                     continue;
                 };
-                if !claim.is_kept_by(&view, target) {
+                if !claim.is_in_sync_on(&view, target) {
                     under_replicated.push(name);
                 }
             }
@@ -249,7 +251,7 @@ impl Ready {
             leaderless,
             dead_brokers,
             slow_disks,
-            moving: view.moving().count() as u32,
+            moving: view.reassignments().count() as u32,
             metadata_leaderless,
             failed,
             metadata_voters_missing,

@@ -22,7 +22,7 @@ mod user_import;
 pub use scheduling::with_request_pool;
 pub use security::SecurityReporter;
 
-use crate::cluster::{BrokerQuery, Cluster, ClusterState, Duty, Move, Topic, TopicId};
+use crate::cluster::{BrokerQuery, Cluster, ClusterState, LifecycleState, Move, Topic, TopicId};
 use crate::config::live::DynamicConfig;
 use crate::partition::PartitionRegistry;
 use logd_proto::rpc::admin::admin_server::Admin;
@@ -157,14 +157,18 @@ impl OperatorService {
         Ok(ready)
     }
 
-    async fn set_duty(&self, request: Request<api::NodeRequest>, duty: Duty) -> Answer<api::Done> {
+    async fn set_duty(
+        &self,
+        request: Request<api::NodeRequest>,
+        duty: LifecycleState,
+    ) -> Answer<api::Done> {
         let ready = self.ready()?;
         let (caller, audited) = (request.extensions().get(), (duty, request.get_ref()));
         self.authorizer
             .authorize_caller(caller, OperatorPermission::Alter, &audited)?;
         let node = request.into_inner().node_id;
         ready.cluster.metadata.catch_up().await;
-        let set = ready.cluster.brokers.set_duty(node, duty).await;
+        let set = ready.cluster.brokers.set_lifecycle(node, duty).await;
         set.map_err(|e| status::duty(&e))?;
         Ok(Response::new(api::Done {}))
     }
@@ -343,15 +347,15 @@ impl Admin for OperatorService {
     }
 
     async fn drain(&self, request: Request<api::NodeRequest>) -> Answer<api::Done> {
-        self.set_duty(request, Duty::Draining).await
+        self.set_duty(request, LifecycleState::Draining).await
     }
 
     async fn resume(&self, request: Request<api::NodeRequest>) -> Answer<api::Done> {
-        self.set_duty(request, Duty::Active).await
+        self.set_duty(request, LifecycleState::Active).await
     }
 
     async fn decommission(&self, request: Request<api::NodeRequest>) -> Answer<api::Done> {
-        self.set_duty(request, Duty::Leaving).await
+        self.set_duty(request, LifecycleState::Leaving).await
     }
 
     async fn transfer_leader(

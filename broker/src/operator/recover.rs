@@ -7,13 +7,13 @@
 //! Not here: the decision (`cluster::forced_recovery::rules`), and what becomes of it.
 
 use super::{Ready, status};
-use crate::cluster::{Held, Topic, decide_recovery};
+use crate::cluster::{ReplicaReport, Topic, decide_recovery};
 use logd_proto::rpc::admin::{self as api};
 use tonic::Status;
 
 /// A broker's replica, for another broker and for an operator.
-pub(super) fn told(held: Held) -> api::Replica {
-    let electorates = held.electorates.into_iter();
+pub(super) fn told(held: ReplicaReport) -> api::Replica {
+    let electorates = held.voter_sets.into_iter();
     api::Replica {
         node_id: held.node,
         disk: held.disk,
@@ -34,9 +34,9 @@ pub(super) fn told(held: Held) -> api::Replica {
     }
 }
 
-fn understood(told: api::Replica) -> Held {
+fn understood(told: api::Replica) -> ReplicaReport {
     let electorates = told.electorates.into_iter();
-    Held {
+    ReplicaReport {
         node: told.node_id,
         disk: told.disk,
         generation: told.generation,
@@ -47,13 +47,13 @@ fn understood(told: api::Replica) -> Held {
         leads: told.leads,
         votes: told.votes,
         damage: Some(told.damage).filter(|why| !why.is_empty()),
-        electorates: electorates.map(|e| e.disks.into_iter().collect()).collect(),
+        voter_sets: electorates.map(|e| e.disks.into_iter().collect()).collect(),
     }
 }
 
 /// What was heard of a partition's replicas.
 struct Heard {
-    held: Vec<Held>,
+    held: Vec<ReplicaReport>,
     /// Brokers that are there and did not answer.
     silent: Vec<i32>,
     away: Vec<i32>,
@@ -140,7 +140,7 @@ impl Ready {
             .recover(topic, index, choice, target)
             .await;
         let decided = decided.map_err(|e| status::recovered(&e))?;
-        (answer.generation, answer.led) = (decided.generation, decided.led);
+        (answer.generation, answer.led) = (decided.generation, decided.has_leader);
         Ok(answer)
     }
 }

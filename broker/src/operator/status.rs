@@ -1,18 +1,18 @@
 //! The one table from the cluster's errors to gRPC statuses.
 
 use crate::cluster::{
-    DutyError, ElectError, LoadPlanError, MoveError, MoveRefusal, RecoverError, RecoveryRefusal,
-    ReplicationFactorError, TrustError,
+    ElectError, LifecycleError, LoadPlanError, MoveError, MoveRefusal, RecoverError,
+    RecoveryRefusal, ReplicationFactorError, TrustError,
 };
 use tonic::{Code, Status};
 
-pub fn duty(error: &DutyError) -> Status {
+pub fn duty(error: &LifecycleError) -> Status {
     let code = match error {
-        DutyError::Unknown(_) => Code::NotFound,
-        DutyError::NoRoom { .. } | DutyError::NoSpace { .. } | DutyError::Last(_) => {
-            Code::FailedPrecondition
-        }
-        DutyError::Unavailable(_) => Code::Unavailable,
+        LifecycleError::Unknown(_) => Code::NotFound,
+        LifecycleError::TooFewBrokers { .. }
+        | LifecycleError::NoSpace { .. }
+        | LifecycleError::LastBroker(_) => Code::FailedPrecondition,
+        LifecycleError::Unavailable(_) => Code::Unavailable,
     };
     Status::new(code, error.to_string())
 }
@@ -20,7 +20,7 @@ pub fn duty(error: &DutyError) -> Status {
 pub fn trust(error: &TrustError) -> Status {
     let code = match error {
         TrustError::Unknown(_) => Code::NotFound,
-        TrustError::NotNow(_) => Code::Unavailable,
+        TrustError::Unavailable(_) => Code::Unavailable,
     };
     Status::new(code, error.to_string())
 }
@@ -29,7 +29,7 @@ pub fn elect(error: &ElectError) -> Status {
     let code = match error {
         ElectError::UnknownPartition => Code::NotFound,
         ElectError::NotNeeded => Code::AlreadyExists,
-        ElectError::NoLeader | ElectError::Away { .. } | ElectError::NotTaken(_) => {
+        ElectError::NoLeader | ElectError::Unreachable { .. } | ElectError::TransferFailed(_) => {
             Code::Unavailable
         }
         ElectError::Unclean | ElectError::UnknownType(_) => Code::InvalidArgument,
@@ -43,7 +43,7 @@ pub fn moved(error: &MoveError) -> Status {
         MoveError::Refused(MoveRefusal::NotMoving) | MoveError::Blocked(_) => {
             Code::FailedPrecondition
         }
-        MoveError::Refused(MoveRefusal::Invalid(_)) | MoveError::OtherWidth { .. } => {
+        MoveError::Refused(MoveRefusal::Invalid(_)) | MoveError::FactorChange { .. } => {
             Code::InvalidArgument
         }
         MoveError::Leaderless | MoveError::Unavailable(_) => Code::Unavailable,
@@ -77,7 +77,7 @@ pub fn recovery(refusal: &RecoveryRefusal) -> Status {
     let code = match refusal {
         RecoveryRefusal::NoReplica(_) => Code::NotFound,
         RecoveryRefusal::Silent(_) => Code::Unavailable,
-        RecoveryRefusal::Led(_)
+        RecoveryRefusal::HasLeader(_)
         | RecoveryRefusal::Majority(_)
         | RecoveryRefusal::Damaged { .. }
         | RecoveryRefusal::NothingLeft => Code::FailedPrecondition,
@@ -87,7 +87,7 @@ pub fn recovery(refusal: &RecoveryRefusal) -> Status {
 
 pub fn recovered(error: &RecoverError) -> Status {
     let code = match error {
-        RecoverError::Meanwhile => Code::Aborted,
+        RecoverError::AlreadyRecovered => Code::Aborted,
         RecoverError::NoMetadata { .. } | RecoverError::Unavailable(_) => Code::Unavailable,
     };
     Status::new(code, error.to_string())

@@ -621,7 +621,7 @@ fn outdated_cluster(hold: u32) -> [Home; 3] {
         features: OUTDATED,
     };
     let brokers = [0, 1, 2].map(info);
-    let mut commands = vec![Command::Found {
+    let mut commands = vec![Command::Bootstrap {
         cluster: "outdated".into(),
     }];
     commands.extend(brokers.clone().map(Command::RegisterBroker));

@@ -3,8 +3,9 @@
 use crate::sources::sources;
 use regex::Regex;
 
-const CHECKED: [&str; 6] = [
+const CHECKED: [&str; 7] = [
     "storage",
+    "broker/cluster",
     "broker/groups",
     "broker/kafka",
     "broker/network",

@@ -380,7 +380,9 @@ fn stopped_brokers(context: &TieredContext, topic: &Topic) -> Option<(String, bo
             .partition(|node| context.cluster.liveness.is_alive(**node));
         let claim = context.cluster.leaders.get(&topic.id, *index);
         is_available &= live.len() > down.len()
-            && claim.is_some_and(|claim| claim.settled_at > 0 && claim.in_sync.len() >= live.len());
+            && claim.is_some_and(|claim| {
+                claim.membership_version > 0 && claim.in_sync.len() >= live.len()
+            });
         stopped.extend(down);
     }
     let prefix = if is_available {

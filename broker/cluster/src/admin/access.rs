@@ -83,7 +83,7 @@ impl AccessAdmin {
                 .propose(Command::CreateFirstUsers { changes, secret })
                 .await
             {
-                Err(CommandError::Refused(Refusal::Founded(_))) => Ok(false),
+                Err(CommandError::Refused(Refusal::AlreadyBootstrapped(_))) => Ok(false),
                 result => self.access_altered(result).await.map(|()| true),
             }
         })

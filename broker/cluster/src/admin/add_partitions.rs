@@ -11,7 +11,7 @@ use super::topics::{
 };
 use crate::command_error::CommandError;
 use crate::metadata::add_partitions::accepts_assignment;
-use crate::metadata::command::{Addition, Command, Refusal, TopicId};
+use crate::metadata::command::{Command, PartitionAddition, Refusal, TopicId};
 use crate::metadata::headroom::Headroom;
 use crate::metadata::mirror_state::MirrorState;
 use crate::metadata::placement::{PlacementError, place};
@@ -46,9 +46,9 @@ pub enum CreatePartitionsError {
     #[error("{0}")]
     InvalidReplication(String),
     #[error("topic '{0}' is named twice in the request")]
-    Twice(String),
+    DuplicateTopic(String),
     #[error("Excessively large number of partitions per request: at most {0}. Split the request.")]
-    TooMuchAtOnce(i32),
+    TooManyPartitions(i32),
     #[error(transparent)]
     Quota(#[from] MutationQuotaExceeded),
     #[error("the partitions were added, but are not online yet")]
@@ -59,40 +59,40 @@ pub enum CreatePartitionsError {
 
 fn plan(
     state: &ClusterState,
-    wanted: &NewPartitions,
+    request: &NewPartitions,
     alive: &dyn Fn(i32) -> bool,
     headroom: &Headroom,
-) -> Result<Addition, CreatePartitionsError> {
-    let topic = state.topic(&wanted.topic);
+) -> Result<PartitionAddition, CreatePartitionsError> {
+    let topic = state.topic(&request.topic);
     let topic = topic.ok_or(CreatePartitionsError::UnknownTopic)?;
     let is_mirror = topic
         .mirror
         .as_ref()
         .is_some_and(|m| m.state != MirrorState::Promoted);
-    if is_mirror != wanted.follows_source {
+    if is_mirror != request.follows_source {
         return Err(CreatePartitionsError::InvalidPartitions(
             "A mirror topic has its source's partitions until it is promoted: add them there."
                 .into(),
         ));
     }
-    let more = check_count(topic, wanted.count)?;
-    let width = topic.partitions.first().map_or(1, Vec::len);
-    let partitions = match &wanted.assignments {
-        Some(assignments) => assigned(state, assignments, more, width)?,
-        None => place(state, Some(topic), more, width, alive, headroom).map_err(
-            |PlacementError::TooFewBrokers { wanted, brokers }| {
+    let more = check_count(topic, request.count)?;
+    let factor = topic.partitions.first().map_or(1, Vec::len);
+    let partitions = match &request.assignments {
+        Some(assignments) => assigned(state, assignments, more, factor)?,
+        None => place(state, Some(topic), more, factor, alive, headroom).map_err(
+            |PlacementError::TooFewBrokers { factor, brokers }| {
                 CreatePartitionsError::InvalidReplication(format!(
-                    "The topic's replication factor, {wanted}, is larger than the number of brokers that accept \
+                    "The topic's replication factor, {factor}, is larger than the number of brokers that accept \
                      replicas, {brokers}."
                 ))
             },
         )?,
     };
-    Ok(Addition {
+    Ok(PartitionAddition {
         topic: TopicId(topic.id),
         first: topic.partitions.len() as i32,
         disks: disks(state, &partitions),
-        is_manual: wanted.assignments.is_some(),
+        is_manual: request.assignments.is_some(),
         partitions,
     })
 }
@@ -130,7 +130,7 @@ fn assigned(
     state: &ClusterState,
     assignments: &[Vec<i32>],
     more: usize,
-    width: usize,
+    factor: usize,
 ) -> Result<Vec<Vec<i32>>, CreatePartitionsError> {
     let wrong = |why: String| Err(CreatePartitionsError::InvalidAssignment(why));
     if assignments.len() != more {
@@ -141,9 +141,9 @@ fn assigned(
         ));
     }
     for replicas in assignments {
-        if replicas.len() != width {
+        if replicas.len() != factor {
             return wrong(format!(
-                "The assignment {replicas:?} has {}, but the topic's replication factor is {width}.",
+                "The assignment {replicas:?} has {}, but the topic's replication factor is {factor}.",
                 plural(replicas.len(), "replica")
             ));
         }
@@ -157,7 +157,7 @@ fn assigned(
                 "Broker {node} is a witness, which holds no partitions."
             ));
         }
-        if replicas.iter().collect_btree::<BTreeSet<_>>().len() != width {
+        if replicas.iter().collect_btree::<BTreeSet<_>>().len() != factor {
             return wrong(format!("{replicas:?} names a broker twice."));
         }
     }
@@ -169,31 +169,31 @@ impl TopicAdmin {
     pub fn create_partitions<'a>(
         &'a self,
         quota: PartitionQuota<'a>,
-        wanted: Vec<NewPartitions>,
+        requests: Vec<NewPartitions>,
         validate_only: bool,
         deadline: Duration,
     ) -> BoxFuture<'a, Vec<Result<(), CreatePartitionsError>>> {
         Box::pin(async move {
             let mut seen = BTreeSet::new();
-            let twice: BTreeSet<String> = wanted
+            let duplicates: BTreeSet<String> = requests
                 .iter()
-                .filter(|w| !seen.insert(&w.topic))
-                .map(|w| w.topic.clone())
+                .filter(|r| !seen.insert(&r.topic))
+                .map(|r| r.topic.clone())
                 .collect_btree();
             let deadline = tokio::time::Instant::now() + deadline;
             let mut budget = PARTITIONS_PER_REQUEST_MAX;
-            let mut answers = Vec::with_capacity(wanted.len());
-            for one in wanted {
-                answers.push(if twice.contains(&one.topic) {
-                    Err(CreatePartitionsError::Twice(one.topic))
+            let mut results = Vec::with_capacity(requests.len());
+            for one in requests {
+                results.push(if duplicates.contains(&one.topic) {
+                    Err(CreatePartitionsError::DuplicateTopic(one.topic))
                 } else {
                     self.grow(&one, validate_only, &mut budget, quota).await
                 });
             }
-            let mut served = Vec::with_capacity(answers.len());
-            for answer in answers {
-                served.push(match answer {
-                    Ok(Some(added)) => self.grown(&added, deadline).await,
+            let mut served = Vec::with_capacity(results.len());
+            for result in results {
+                served.push(match result {
+                    Ok(Some(added)) => self.await_online(&added, deadline).await,
                     Ok(None) => Ok(()),
                     Err(error) => Err(error),
                 });
@@ -205,21 +205,21 @@ impl TopicAdmin {
     /// What was added; nothing if it was only to be validated.
     async fn grow(
         &self,
-        wanted: &NewPartitions,
+        request: &NewPartitions,
         validate_only: bool,
         budget: &mut i32,
         quota: PartitionQuota<'_>,
-    ) -> Result<Option<Addition>, CreatePartitionsError> {
+    ) -> Result<Option<PartitionAddition>, CreatePartitionsError> {
         let state = self.metadata.view();
         let added = plan(
             &state,
-            wanted,
+            request,
             &|node| self.liveness.is_healthy(node),
             &self.load.headroom(&state),
         )?;
         let more = added.end() - added.first;
         if more > *budget {
-            return Err(CreatePartitionsError::TooMuchAtOnce(
+            return Err(CreatePartitionsError::TooManyPartitions(
                 PARTITIONS_PER_REQUEST_MAX,
             ));
         }
@@ -237,8 +237,8 @@ impl TopicAdmin {
         {
             Ok(()) => {
                 info!(
-                    topic = wanted.topic,
-                    partitions = wanted.count,
+                    topic = request.topic,
+                    partitions = request.count,
                     "partitions added"
                 );
                 Ok(Some(added))
@@ -261,9 +261,9 @@ impl TopicAdmin {
         }
     }
 
-    async fn grown(
+    async fn await_online(
         &self,
-        added: &Addition,
+        added: &PartitionAddition,
         deadline: tokio::time::Instant,
     ) -> Result<(), CreatePartitionsError> {
         let serving = self.partitions_serve(&added.topic.0, added.first..added.end());
@@ -277,12 +277,12 @@ impl TopicAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::Answer;
     use crate::metadata::command::BrokerInfo;
-    use crate::metadata::command::Duty;
-    use crate::metadata::targets::tests::{ask, cluster};
+    use crate::metadata::command::CommandResult;
+    use crate::metadata::command::LifecycleState;
+    use crate::metadata::targets::tests::{cluster, reassign};
 
-    fn wish(count: i32, assignments: Option<&[&[i32]]>) -> NewPartitions {
+    fn request(count: i32, assignments: Option<&[&[i32]]>) -> NewPartitions {
         NewPartitions {
             follows_source: false,
             topic: "t".into(),
@@ -291,12 +291,15 @@ mod tests {
         }
     }
 
-    fn planned(s: &ClusterState, wish: &NewPartitions) -> Result<Addition, CreatePartitionsError> {
-        plan(s, wish, &|_| true, &Headroom::default())
+    fn planned(
+        s: &ClusterState,
+        request: &NewPartitions,
+    ) -> Result<PartitionAddition, CreatePartitionsError> {
+        plan(s, request, &|_| true, &Headroom::default())
     }
 
-    fn grow(s: &mut ClusterState, wish: &NewPartitions) -> Answer {
-        let added = planned(s, wish).unwrap();
+    fn grow(s: &mut ClusterState, request: &NewPartitions) -> CommandResult {
+        let added = planned(s, request).unwrap();
         s.apply(Command::AddPartitions(added))
     }
 
@@ -305,9 +308,9 @@ mod tests {
     }
 
     #[test]
-    fn new_partitions_are_as_wide_as_the_first_and_go_where_there_is_room() {
+    fn new_partitions_get_the_topics_replication_factor_and_the_emptiest_brokers() {
         let mut s = cluster(&[1, 2]);
-        assert_eq!(grow(&mut s, &wish(3, None)), Answer::Done);
+        assert_eq!(grow(&mut s, &request(3, None)), CommandResult::Done);
         assert_eq!(topic(&s).partitions[0], [1, 2], "stays as it is");
         assert!(topic(&s).partitions[1..].iter().all(|p| p.len() == 2));
         assert_eq!(topic(&s).partitions[1], [3, 4], "the emptiest");
@@ -318,7 +321,7 @@ mod tests {
     fn partitions_are_never_taken_away() {
         let s = cluster(&[1]);
         for count in [-1, 0, 1, 10_001] {
-            let refused = planned(&s, &wish(count, None));
+            let refused = planned(&s, &request(count, None));
             assert!(
                 matches!(refused, Err(CreatePartitionsError::InvalidPartitions(_))),
                 "{count}: {refused:?}"
@@ -326,7 +329,7 @@ mod tests {
         }
         let unknown = NewPartitions {
             topic: "other".into(),
-            ..wish(2, None)
+            ..request(2, None)
         };
         let unknown = planned(&s, &unknown);
         assert_eq!(unknown, Err(CreatePartitionsError::UnknownTopic));
@@ -335,9 +338,9 @@ mod tests {
     #[test]
     fn an_assignment_must_be_whole_and_possible() {
         let mut s = cluster(&[1, 2]);
-        assert!(planned(&s, &wish(3, Some(&[&[3, 4], &[4, 3]]))).is_ok());
-        let (node, duty) = (4, Duty::Leaving);
-        s.apply(Command::SetDuty { node, duty });
+        assert!(planned(&s, &request(3, Some(&[&[3, 4], &[4, 3]]))).is_ok());
+        let (node, lifecycle) = (4, LifecycleState::Leaving);
+        s.apply(Command::SetLifecycle { node, lifecycle });
         for bad in [
             &[][..],
             &[&[3, 1][..]],
@@ -346,7 +349,7 @@ mod tests {
             &[&[3, 1], &[3, 9]],
             &[&[3, 1], &[3, 4]],
         ] {
-            let refused = planned(&s, &wish(3, Some(bad)));
+            let refused = planned(&s, &request(3, Some(bad)));
             assert!(
                 matches!(refused, Err(CreatePartitionsError::InvalidAssignment(_))),
                 "{bad:?}: {refused:?}"
@@ -357,9 +360,9 @@ mod tests {
     #[test]
     fn more_replicas_than_brokers_take_cannot_be_placed() {
         let mut s = cluster(&[1, 2, 3, 4]);
-        let (node, duty) = (4, Duty::Draining);
-        s.apply(Command::SetDuty { node, duty });
-        let refused = planned(&s, &wish(2, None));
+        let (node, lifecycle) = (4, LifecycleState::Draining);
+        s.apply(Command::SetLifecycle { node, lifecycle });
+        let refused = planned(&s, &request(2, None));
         assert!(
             matches!(refused, Err(CreatePartitionsError::InvalidReplication(_))),
             "{refused:?}"
@@ -367,22 +370,22 @@ mod tests {
     }
 
     #[test]
-    fn who_loses_a_race_is_told_and_a_repeated_command_is_no_race() {
+    fn the_loser_of_a_race_is_refused_and_a_repeated_command_is_not() {
         let mut s = cluster(&[1]);
-        let added = planned(&s, &wish(2, Some(&[&[1]]))).unwrap();
-        let other = planned(&s, &wish(3, None)).unwrap();
+        let added = planned(&s, &request(2, Some(&[&[1]]))).unwrap();
+        let other = planned(&s, &request(3, None)).unwrap();
         for _ in 0..2 {
             let done = s.apply(Command::AddPartitions(added.clone()));
-            assert_eq!(done, Answer::Done);
+            assert_eq!(done, CommandResult::Done);
         }
         let refused = s.apply(Command::AddPartitions(other));
-        let raced = Refusal::OtherPartitions { now: 2 };
-        assert_eq!(refused, Answer::Refused(raced));
+        let raced = Refusal::PartitionCountChanged { now: 2 };
+        assert_eq!(refused, CommandResult::Refused(raced));
         assert_eq!(topic(&s).partitions.len(), 2);
     }
 
     #[test]
-    fn a_broker_with_another_disk_founds_what_is_new_and_not_what_was_before() {
+    fn a_replaced_disk_bootstraps_new_partitions_and_not_earlier_ones() {
         let mut s = cluster(&[1]);
         let wiped = BrokerInfo {
             replica: 11,
@@ -390,28 +393,31 @@ mod tests {
             ..s.brokers[&1].clone()
         };
         s.apply(Command::RegisterBroker(wiped));
-        grow(&mut s, &wish(2, Some(&[&[1]])));
+        grow(&mut s, &request(2, Some(&[&[1]])));
         let t = topic(&s);
-        assert_eq!((t.founder(&s, 0), t.founder(&s, 1)), (Some(10), Some(11)));
-        assert_eq!(t.founders(&s, 1), BTreeSet::from([11]));
+        assert_eq!(
+            (t.bootstrap_disk(&s, 0), t.bootstrap_disk(&s, 1)),
+            (Some(10), Some(11))
+        );
+        assert_eq!(t.initial_voters(&s, 1), BTreeSet::from([11]));
         // A disk that is replaced later changes neither founder.
         let wiped = BrokerInfo {
             replica: 12,
             ..s.brokers[&1].clone()
         };
         s.apply(Command::RegisterBroker(wiped));
-        grow(&mut s, &wish(3, Some(&[&[1]])));
+        grow(&mut s, &request(3, Some(&[&[1]])));
         let t = topic(&s);
-        let founders: Vec<_> = (0..3).map(|i| t.founder(&s, i)).collect();
-        assert_eq!(founders, [Some(10), Some(11), Some(12)]);
+        let initial_voters: Vec<_> = (0..3).map(|i| t.bootstrap_disk(&s, i)).collect();
+        assert_eq!(initial_voters, [Some(10), Some(11), Some(12)]);
     }
 
     #[test]
     fn a_topic_grows_while_its_first_partition_moves() {
         let mut s = cluster(&[1]);
-        ask(&mut s, Some(&[2]));
-        assert_eq!(grow(&mut s, &wish(2, None)), Answer::Done);
-        assert!(topic(&s).moving(0).is_some() && topic(&s).moving(1).is_none());
+        reassign(&mut s, Some(&[2]));
+        assert_eq!(grow(&mut s, &request(2, None)), CommandResult::Done);
+        assert!(topic(&s).reassignment(0).is_some() && topic(&s).reassignment(1).is_none());
     }
 
     #[test]
@@ -424,7 +430,7 @@ mod tests {
             "nothing is written where nothing grew"
         );
         assert_eq!(ClusterState::decode(&before).unwrap(), s);
-        grow(&mut s, &wish(2, None));
+        grow(&mut s, &request(2, None));
         assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
     }
 }

@@ -3,7 +3,7 @@
 //! They only record the intent. The controller moves the replicas and unregisters the broker.
 
 use crate::command_error::CommandError;
-use crate::metadata::command::{Command, Duty, Refusal};
+use crate::metadata::command::{Command, LifecycleState, Refusal};
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
 use crate::reassignment::plan::BlockedPartitions;
@@ -19,7 +19,7 @@ use tracing::info;
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DutyError {
+pub enum LifecycleError {
     #[error("there is no broker {0}")]
     Unknown(i32),
     #[error(
@@ -28,7 +28,7 @@ pub enum DutyError {
         plural(.replicas, "replica"),
         plural(.left, "other broker")
     )]
-    NoRoom {
+    TooFewBrokers {
         node: i32,
         topic: String,
         replicas: usize,
@@ -40,7 +40,7 @@ pub enum DutyError {
         blocked: BlockedPartitions,
     },
     #[error("broker {0} is the only one that accepts replicas; add a broker first")]
-    Last(i32),
+    LastBroker(i32),
     #[error("{0}")]
     Unavailable(String),
 }
@@ -56,11 +56,11 @@ pub enum UnregisterError {
     )]
     StillNeeded { node: i32, partitions: usize },
     #[error(transparent)]
-    Duty(#[from] DutyError),
+    Lifecycle(#[from] LifecycleError),
     #[error(
         "broker {0} is being decommissioned, and is unregistered once it has left all Raft groups"
     )]
-    NotYet(i32),
+    TimedOut(i32),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -68,22 +68,22 @@ pub enum TrustError {
     #[error("there is no broker {0}")]
     Unknown(i32),
     #[error("{0}")]
-    NotNow(String),
+    Unavailable(String),
 }
 
-fn check_remaining_brokers(state: &ClusterState, node: i32) -> Result<(), DutyError> {
+fn check_remaining_brokers(state: &ClusterState, node: i32) -> Result<(), LifecycleError> {
     let left = state
         .brokers
         .keys()
-        .filter(|n| **n != node && state.takes_more(**n));
+        .filter(|n| **n != node && state.accepts_replicas(**n));
     let left = left.count();
     if left == 0 {
-        return Err(DutyError::Last(node));
+        return Err(LifecycleError::LastBroker(node));
     }
     for topic in state.topics.values() {
         let mut on = topic.partitions.iter().filter(|r| r.contains(&node));
         if let Some(replicas) = on.find(|r| r.len() > left) {
-            return Err(DutyError::NoRoom {
+            return Err(LifecycleError::TooFewBrokers {
                 node,
                 topic: topic.name.clone(),
                 replicas: replicas.len(),
@@ -105,38 +105,52 @@ impl BrokerAdmin {
     ///
     /// # Errors
     /// If there is no such broker, or nowhere to go with what it holds.
-    pub async fn set_duty(&self, node: i32, duty: Duty) -> Result<(), DutyError> {
+    pub async fn set_lifecycle(
+        &self,
+        node: i32,
+        lifecycle: LifecycleState,
+    ) -> Result<(), LifecycleError> {
         let view = self.metadata.view();
         if !view.brokers.contains_key(&node) {
-            return Err(DutyError::Unknown(node));
+            return Err(LifecycleError::Unknown(node));
         }
-        if duty == Duty::Leaving && !view.is_witness(node) {
+        if lifecycle == LifecycleState::Leaving && !view.is_witness(node) {
             check_remaining_brokers(&view, node)?;
             // A repeated request only follows the progress.
-            if view.duty(node) != Duty::Leaving && view.partitions_on(node) > 0 {
+            if view.lifecycle(node) != LifecycleState::Leaving && view.partitions_on(node) > 0 {
                 self.check_remaining_space(node).await?;
             }
         }
-        match self.metadata.propose(Command::SetDuty { node, duty }).await {
+        match self
+            .metadata
+            .propose(Command::SetLifecycle { node, lifecycle })
+            .await
+        {
             Ok(()) => {
-                info!(node, duty = duty.name(), "broker lifecycle state changed");
+                info!(
+                    node,
+                    duty = lifecycle.name(),
+                    "broker lifecycle state changed"
+                );
                 Ok(())
             }
-            Err(CommandError::Refused(_)) => Err(DutyError::Unknown(node)),
-            Err(error) => Err(DutyError::Unavailable(error.to_string())),
+            Err(CommandError::Refused(_)) => Err(LifecycleError::Unknown(node)),
+            Err(error) => Err(LifecycleError::Unavailable(error.to_string())),
         }
     }
 
     /// Only a lack of space is a reason to refuse. The controller waits for other obstacles to pass, and reports them.
-    fn check_remaining_space(&self, node: i32) -> BoxFuture<'_, Result<(), DutyError>> {
+    fn check_remaining_space(&self, node: i32) -> BoxFuture<'_, Result<(), LifecycleError>> {
         Box::pin(async move {
             let plan = self.planner.plan(move |input| evacuate(input, node)).await;
-            let plan = plan.map_err(|error| DutyError::Unavailable(error.to_string()))?;
+            let plan = plan.map_err(|error| LifecycleError::Unavailable(error.to_string()))?;
             let blocked = plan
                 .blocked
                 .into_iter()
                 .find(BlockedPartitions::lacks_space);
-            blocked.map_or(Ok(()), |blocked| Err(DutyError::NoSpace { node, blocked }))
+            blocked.map_or(Ok(()), |blocked| {
+                Err(LifecycleError::NoSpace { node, blocked })
+            })
         })
     }
 
@@ -155,12 +169,12 @@ impl BrokerAdmin {
             if partitions > 0 {
                 return Err(UnregisterError::StillNeeded { node, partitions });
             }
-            self.set_duty(node, Duty::Leaving).await?;
+            self.set_lifecycle(node, LifecycleState::Leaving).await?;
             let mut view = self.metadata.watch();
             let forgotten = view.wait_for(|s| !s.brokers.contains_key(&node));
             match tokio::time::timeout(UNREGISTER_TIMEOUT, forgotten).await {
                 Ok(Ok(_)) => Ok(()),
-                Ok(Err(_)) | Err(_) => Err(UnregisterError::NotYet(node)),
+                Ok(Err(_)) | Err(_) => Err(UnregisterError::TimedOut(node)),
             }
         })
     }
@@ -181,7 +195,7 @@ impl BrokerAdmin {
             Err(CommandError::Refused(Refusal::UnknownBroker(node))) => {
                 Err(TrustError::Unknown(node))
             }
-            Err(error) => Err(TrustError::NotNow(error.to_string())),
+            Err(error) => Err(TrustError::Unavailable(error.to_string())),
         }
     }
 }

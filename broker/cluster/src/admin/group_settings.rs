@@ -45,7 +45,7 @@ pub enum AlterGroupError {
 /// Checks a change, and returns it in the form in which it is stored.
 fn checked(
     group: &str,
-    wanted: Alteration,
+    request: Alteration,
     broker: &GroupDefaults,
 ) -> Result<GroupAlteration, AlterGroupError> {
     match group.len() {
@@ -54,7 +54,7 @@ fn checked(
         _ => {}
     }
     let mut values = BTreeMap::new();
-    for (name, change) in wanted.changes {
+    for (name, change) in request.changes {
         let value = match change {
             ConfigChange::Set(value) => Some(group_config::check(&name, &value, broker)?),
             ConfigChange::Delete => None,
@@ -66,13 +66,13 @@ fn checked(
     }
     Ok(GroupAlteration {
         group: group.to_owned(),
-        replace: wanted.replace,
+        replace: request.replace,
         values,
     })
 }
 
-fn tell(wanted: &GroupAlteration) {
-    let GroupAlteration { group, values, .. } = wanted;
+fn log_change(request: &GroupAlteration) {
+    let GroupAlteration { group, values, .. } = request;
     let keys: Vec<&String> = values.keys().collect();
     info!(?group, ?keys, "settings of a group changed");
 }
@@ -86,16 +86,16 @@ impl ConfigAdmin {
     pub fn alter_group<'a>(
         &'a self,
         group: &'a str,
-        wanted: Alteration,
+        request: Alteration,
         validate_only: bool,
     ) -> BoxFuture<'a, Result<(), AlterGroupError>> {
         Box::pin(async move {
-            let wanted = checked(
+            let request = checked(
                 group,
-                wanted,
+                request,
                 &self.settings.snapshot().config.group_defaults(),
             )?;
-            if altered_group_config(&self.metadata.view().groups, &wanted).is_none() {
+            if altered_group_config(&self.metadata.view().groups, &request).is_none() {
                 return Err(AlterGroupError::TooManyGroups);
             }
             if validate_only {
@@ -103,11 +103,11 @@ impl ConfigAdmin {
             }
             match self
                 .metadata
-                .propose(Command::AlterGroup(wanted.clone()))
+                .propose(Command::AlterGroup(request.clone()))
                 .await
             {
                 Ok(()) => {
-                    tell(&wanted);
+                    log_change(&request);
                     Ok(())
                 }
                 Err(CommandError::Refused(Refusal::TooManyGroups)) => {
@@ -123,18 +123,18 @@ impl ConfigAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::Answer;
+    use crate::metadata::command::CommandResult;
     use crate::metadata::state::ClusterState;
     use std::sync::Arc;
 
-    fn checked(group: &str, wanted: Alteration) -> Result<GroupAlteration, AlterGroupError> {
-        super::checked(group, wanted, &GroupDefaults::default())
+    fn checked(group: &str, request: Alteration) -> Result<GroupAlteration, AlterGroupError> {
+        super::checked(group, request, &GroupDefaults::default())
     }
 
     const SESSION: &str = "consumer.session.timeout.ms";
     const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
 
-    fn wanted(group: &str, replace: bool, values: &[(&str, Option<&str>)]) -> GroupAlteration {
+    fn request(group: &str, replace: bool, values: &[(&str, Option<&str>)]) -> GroupAlteration {
         let values = values.iter();
         GroupAlteration {
             group: group.into(),
@@ -145,8 +145,8 @@ mod tests {
         }
     }
 
-    fn alter(s: &mut ClusterState, group: &str, values: &[(&str, Option<&str>)]) -> Answer {
-        s.apply(Command::AlterGroup(wanted(group, false, values)))
+    fn alter(s: &mut ClusterState, group: &str, values: &[(&str, Option<&str>)]) -> CommandResult {
+        s.apply(Command::AlterGroup(request(group, false, values)))
     }
 
     fn set(name: &str, change: ConfigChange) -> Alteration {
@@ -173,10 +173,10 @@ mod tests {
         alter(&mut s, "a", &[(SESSION, Some("50000"))]);
         assert_eq!(
             alter(&mut s, "a", &[(SESSION, None), ("x", None)]),
-            Answer::Done
+            CommandResult::Done
         );
         assert!(s.groups.is_empty());
-        assert_eq!(alter(&mut s, "b", &[(SESSION, None)]), Answer::Done);
+        assert_eq!(alter(&mut s, "b", &[(SESSION, None)]), CommandResult::Done);
         assert!(s.groups.is_empty());
     }
 
@@ -184,10 +184,10 @@ mod tests {
     fn replacing_forgets_what_is_not_named() {
         let mut s = ClusterState::default();
         alter(&mut s, "a", &[(SESSION, Some("50000"))]);
-        let replacing = wanted("a", true, &[(HEARTBEAT, Some("6000"))]);
+        let replacing = request("a", true, &[(HEARTBEAT, Some("6000"))]);
         s.apply(Command::AlterGroup(replacing));
         assert_eq!(s.groups["a"].keys().collect::<Vec<_>>(), [HEARTBEAT]);
-        s.apply(Command::AlterGroup(wanted("a", true, &[])));
+        s.apply(Command::AlterGroup(request("a", true, &[])));
         assert!(s.groups.is_empty());
     }
 
@@ -197,24 +197,27 @@ mod tests {
         let full = (0..GROUPS_MAX).map(|n| (n.to_string(), BTreeMap::<String, String>::new()));
         s.groups = Arc::new(full.collect());
         let refused = alter(&mut s, "more", &[(SESSION, Some("50000"))]);
-        assert_eq!(refused, Answer::Refused(Refusal::TooManyGroups));
-        assert_eq!(alter(&mut s, "more", &[(SESSION, None)]), Answer::Done);
+        assert_eq!(refused, CommandResult::Refused(Refusal::TooManyGroups));
+        assert_eq!(
+            alter(&mut s, "more", &[(SESSION, None)]),
+            CommandResult::Done
+        );
         assert_eq!(
             alter(&mut s, "7", &[(SESSION, Some("50000"))]),
-            Answer::Done
+            CommandResult::Done
         );
         assert_eq!(s.groups.len(), GROUPS_MAX);
         alter(&mut s, "7", &[(SESSION, None)]);
         assert_eq!(
             alter(&mut s, "more", &[(SESSION, Some("50000"))]),
-            Answer::Done
+            CommandResult::Done
         );
     }
 
     #[test]
     fn the_command_keeps_its_written_form_and_older_snapshots_decode() {
         let values = [(HEARTBEAT, None), (SESSION, Some("50000"))];
-        let command = Command::AlterGroup(wanted("g", false, &values));
+        let command = Command::AlterGroup(request("g", false, &values));
         let text = serde_json::to_string(&command).unwrap();
         assert_eq!(
             text,
@@ -232,10 +235,10 @@ mod tests {
     #[test]
     fn only_what_can_hold_is_proposed_in_the_form_in_which_it_is_kept() {
         let kept = checked("g", set(SESSION, ConfigChange::Set(" 050000".into()))).unwrap();
-        assert_eq!(kept, wanted("g", false, &[(SESSION, Some("50000"))]));
+        assert_eq!(kept, request("g", false, &[(SESSION, Some("50000"))]));
         // Tools clean up what they may have set before.
         let deleted = checked("g", set("no.such", ConfigChange::Delete)).unwrap();
-        assert_eq!(deleted, wanted("g", false, &[("no.such", None)]));
+        assert_eq!(deleted, request("g", false, &[("no.such", None)]));
         for (name, change) in [
             (SESSION, ConfigChange::Set("44999".into())),
             (SESSION, ConfigChange::Append("1".into())),

@@ -17,16 +17,16 @@ use std::io;
 use std::sync::Arc;
 
 /// Moves in one command.
-const MOVES_AT_ONCE: usize = 1_000;
+const MOVES_PER_COMMAND_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MoveError {
     #[error("{0}")]
     Refused(#[from] MoveRefusal),
     #[error(
-        "the replication factor would change from {now} to {wanted}, which this request does not allow"
+        "the replication factor would change from {from} to {to}, which this request does not allow"
     )]
-    OtherWidth { now: usize, wanted: usize },
+    FactorChange { from: usize, to: usize },
     #[error(
         "only a leader can add replicas, and the partition has none; try again when it has one"
     )]
@@ -59,69 +59,69 @@ pub struct ReassignmentAdmin {
 
 impl ReassignmentAdmin {
     /// Asks for moves, or for their cancellation. Returns for each whether it was accepted.
-    /// `other_width`: whether a partition may get more or fewer replicas than it has.
+    /// `may_change_factor`: whether a partition may get more or fewer replicas than it has.
     pub fn move_partitions(
         &self,
         moves: Vec<Move>,
-        other_width: bool,
+        may_change_factor: bool,
     ) -> BoxFuture<'_, Vec<Result<(), MoveError>>> {
-        self.propose_moves(moves, other_width, MoveOrigin::Operator)
+        self.propose_moves(moves, may_change_factor, MoveOrigin::Operator)
     }
 
     fn propose_moves(
         &self,
         moves: Vec<Move>,
-        other_width: bool,
+        may_change_factor: bool,
         origin: MoveOrigin,
     ) -> BoxFuture<'_, Vec<Result<(), MoveError>>> {
         Box::pin(async move {
             let checked: Vec<Result<(), MoveError>> = moves
                 .iter()
-                .map(|m| self.check_move(m, other_width))
+                .map(|m| self.check_move(m, may_change_factor))
                 .collect();
-            let good: Vec<Move> = moves
+            let valid: Vec<Move> = moves
                 .into_iter()
                 .zip(&checked)
                 .filter_map(|(m, c)| c.is_ok().then_some(m))
                 .collect();
-            if good.is_empty() {
+            if valid.is_empty() {
                 return checked;
             }
-            let count = good.len();
+            let count = valid.len();
             let command = match origin {
-                MoveOrigin::Operator => Command::SetManualTargets { moves: good },
-                _ => Command::SetTargets { moves: good },
+                MoveOrigin::Operator => Command::SetManualTargets { moves: valid },
+                _ => Command::SetTargets { moves: valid },
             };
-            let answers = match self.metadata.propose_moves(command).await {
+            let outcomes = match self.metadata.propose_moves(command).await {
                 Ok(results) => results.into_iter().map(|result| Ok(result?)).collect(),
                 Err(error) => vec![Err(MoveError::Unavailable(error.to_string())); count],
             };
-            let mut answers = answers.into_iter();
-            let answer = |checked: Result<(), MoveError>| match checked {
-                Ok(()) => answers
+            let mut outcomes = outcomes.into_iter();
+            let outcome = |checked: Result<(), MoveError>| match checked {
+                Ok(()) => outcomes
                     .next()
                     .unwrap_or(Err(MoveError::Unavailable("no answer".into()))),
                 refused => refused,
             };
-            checked.into_iter().map(answer).collect()
+            checked.into_iter().map(outcome).collect()
         })
     }
 
-    fn check_move(&self, wanted: &Move, other_width: bool) -> Result<(), MoveError> {
+    fn check_move(&self, change: &Move, may_change_factor: bool) -> Result<(), MoveError> {
         let view = self.metadata.view();
-        let (topic, index) = (view.topics.get(&wanted.topic.0), wanted.partition);
+        let (topic, index) = (view.topics.get(&change.topic.0), change.partition);
         let now = topic.and_then(|t| t.moves.get(&index).or(t.target(index)));
         let now = now.ok_or(MoveRefusal::UnknownPartition)?;
-        let Some(target) = &wanted.target else {
+        let Some(target) = &change.target else {
             return Ok(());
         };
-        if !other_width && target.len() != now.len() {
-            let (now, wanted) = (now.len(), target.len());
-            return Err(MoveError::OtherWidth { now, wanted });
+        if !may_change_factor && target.len() != now.len() {
+            let (from, to) = (now.len(), target.len());
+            return Err(MoveError::FactorChange { from, to });
         }
         // A group that does not exist yet cannot be moved: nobody would know who founds it.
-        let led = self.leaders.get(&wanted.topic.0, index).is_some();
-        let led_here = self.registry.get(&wanted.topic.0, index);
+        let led = self.leaders.get(&change.topic.0, index).is_some();
+        let led_here = self.registry.get(&change.topic.0, index);
         if led || led_here.is_some_and(|p| p.leadership().serving) {
             Ok(())
         } else {
@@ -149,7 +149,7 @@ impl ReassignmentAdmin {
             let refused = plan
                 .refused
                 .into_iter()
-                .map(|(wanted, why)| (wanted, Err(MoveError::Blocked(why))));
+                .map(|(change, why)| (change, Err(MoveError::Blocked(why))));
             Ok(possible.chain(refused).collect())
         })
     }
@@ -173,7 +173,7 @@ impl ReassignmentAdmin {
     /// Cancels every move that is under way. No automatic repair starts one of them again.
     pub async fn cancel_moves(&self) -> MoveResults {
         let view = self.metadata.view();
-        let back = view.moving().map(|(topic, partition)| Move {
+        let back = view.reassignments().map(|(topic, partition)| Move {
             topic: TopicId(topic.id),
             partition,
             target: None,
@@ -186,11 +186,11 @@ impl ReassignmentAdmin {
     }
 
     async fn submit_as(&self, moves: Vec<Move>, origin: MoveOrigin) -> MoveResults {
-        let mut answers = Vec::with_capacity(moves.len());
-        for piece in moves.chunks(MOVES_AT_ONCE) {
-            let results = self.propose_moves(piece.to_vec(), true, origin).await;
-            answers.extend(piece.iter().cloned().zip(results));
+        let mut outcomes = Vec::with_capacity(moves.len());
+        for chunk in moves.chunks(MOVES_PER_COMMAND_MAX) {
+            let results = self.propose_moves(chunk.to_vec(), true, origin).await;
+            outcomes.extend(chunk.iter().cloned().zip(results));
         }
-        answers
+        outcomes
     }
 }

@@ -18,21 +18,21 @@ pub enum ReplicationFactorError {
     #[error("the replication factor must be from 1 to {}", i16::MAX)]
     OutOfRange,
     #[error(
-        "replication factor {wanted} needs more brokers: partition {partition} can have at most {}. \
+        "replication factor {factor} needs more brokers: partition {partition} can have at most {}. \
          Witnesses, and brokers that are down, draining or full, accept no new ones",
         plural(.possible, "replica")
     )]
     TooFewBrokers {
-        wanted: usize,
+        factor: usize,
         partition: i32,
         possible: usize,
     },
     #[error(
-        "replication factor {wanted} is below the topic's min.insync.replicas, {min_insync_replicas}; lower that \
+        "replication factor {factor} is below the topic's min.insync.replicas, {min_insync_replicas}; lower that \
          setting first"
     )]
     BelowMinInsyncReplicas {
-        wanted: usize,
+        factor: usize,
         min_insync_replicas: i64,
     },
     #[error(
@@ -46,25 +46,25 @@ pub enum ReplicationFactorError {
     Unavailable(String),
 }
 
-/// The `wanted` replicas that would be missed most, including the leader's, and what may be exchanged among them.
+/// The `factor` replicas that would be missed most, including the leader's, and what may be exchanged among them.
 fn shrink(
     layout: &Layout,
     state: &ClusterState,
     current: &[i32],
-    wanted: usize,
+    factor: usize,
     alive: &dyn Fn(i32) -> bool,
     claim: &Claim,
 ) -> (Vec<i32>, Constraints) {
-    let in_sync = |n: i32| claim.is_kept_by(state, &[n]);
+    let in_sync = |n: i32| claim.is_in_sync_on(state, &[n]);
     let mut target = current.to_vec();
-    while target.len() > wanted {
+    while target.len() > factor {
         let followers = target.iter().copied().filter(|n| *n != claim.node);
         let least_missed = followers.max_by_key(|n| {
             (
                 !alive(*n),
                 !in_sync(*n),
                 layout.count_in_rack(*n, &target, Some(*n)),
-                !state.takes_more(*n),
+                !state.accepts_replicas(*n),
             )
         });
         let Some(node) = least_missed else { break };
@@ -78,22 +78,22 @@ fn shrink(
     (target, constraints)
 }
 
-/// The reassignments after which each partition of `topic` has `wanted` replicas.
+/// The reassignments after which each partition of `topic` has `factor` replicas.
 fn plan(
     input: &PlanInput,
     topic: &Topic,
-    wanted: usize,
+    factor: usize,
     claim_of: &dyn Fn(i32) -> Option<Claim>,
 ) -> Result<Vec<Move>, ReplicationFactorError> {
     let (state, alive) = (&*input.state, &|node| input.is_alive(node));
     let (mut layout, mut growing) = (input.layout(), Vec::new());
     for (current, partition) in topic.partitions.iter().zip(0..) {
-        if current.len() > wanted {
+        if current.len() > factor {
             let claim = claim_of(partition).ok_or(ReplicationFactorError::Leaderless(partition))?;
-            let (target, constraints) = shrink(&layout, state, current, wanted, alive, &claim);
+            let (target, constraints) = shrink(&layout, state, current, factor, alive, &claim);
             let list = layout.open(Some(topic), partition, constraints);
             layout.set(list, target);
-        } else if current.len() < wanted {
+        } else if current.len() < factor {
             let constraints = Constraints {
                 pinned: current.clone(),
                 destinations: None,
@@ -105,12 +105,12 @@ fn plan(
     growing.sort_by_key(|(list, _)| Reverse(layout.bytes(*list)));
     let mut plan = ReassignmentPlan::default();
     for (list, partition) in growing {
-        match layout.grow(list, wanted) {
+        match layout.grow(list, factor) {
             Ok(()) => {}
             Err(PlacementObstacle::TooFewBrokers) => {
                 let possible = layout.replicas(list).len();
                 return Err(ReplicationFactorError::TooFewBrokers {
-                    wanted,
+                    factor,
                     partition,
                     possible,
                 });
@@ -137,22 +137,22 @@ impl ReassignmentAdmin {
     pub fn alter_replication_factor<'a>(
         &'a self,
         topic: &'a Topic,
-        factor: u32,
+        requested: u32,
         dry_run: bool,
     ) -> BoxFuture<'a, Result<MoveResults, ReplicationFactorError>> {
         Box::pin(async move {
-            let replication_factor = i16::try_from(factor).ok().filter(|factor| *factor > 0);
+            let replication_factor = i16::try_from(requested).ok().filter(|factor| *factor > 0);
             let replication_factor =
                 replication_factor.ok_or(ReplicationFactorError::OutOfRange)?;
-            let wanted = factor as usize;
+            let factor = requested as usize;
             let min_insync_replicas = topic
                 .config
                 .over(&self.settings.snapshot().topics)
                 .min_insync_replicas();
-            let shrinks = topic.partitions.iter().any(|r| r.len() > wanted);
-            if shrinks && i64::from(factor) < min_insync_replicas {
+            let shrinks = topic.partitions.iter().any(|r| r.len() > factor);
+            if shrinks && i64::from(requested) < min_insync_replicas {
                 return Err(ReplicationFactorError::BelowMinInsyncReplicas {
-                    wanted,
+                    factor,
                     min_insync_replicas,
                 });
             }
@@ -161,7 +161,7 @@ impl ReassignmentAdmin {
                 let deleted =
                     || ReplicationFactorError::Unavailable("the topic has been deleted".into());
                 let topic = input.state.topics.get(&id).ok_or_else(deleted)?;
-                plan(input, topic, wanted, &|partition| {
+                plan(input, topic, factor, &|partition| {
                     leadership.live_claim(&id, partition)
                 })
             });
@@ -214,7 +214,7 @@ mod tests {
 
     fn targets(
         state: &ClusterState,
-        wanted: usize,
+        factor: usize,
         leader: i32,
         dead: &[i32],
     ) -> Result<Vec<Vec<i32>>, ReplicationFactorError> {
@@ -226,14 +226,14 @@ mod tests {
             voters: disks.clone(),
             in_sync: disks,
             learners: Vec::new(),
-            settled_at: 1,
+            membership_version: 1,
         };
         let input = PlanInput {
             state: Arc::new(state.clone()),
             dead_brokers: dead.iter().copied().collect(),
             ..PlanInput::default()
         };
-        let moves = plan(&input, state.topic("t").unwrap(), wanted, &|_| {
+        let moves = plan(&input, state.topic("t").unwrap(), factor, &|_| {
             Some(claim.clone())
         })?;
         Ok(moves.into_iter().filter_map(|m| m.target).collect())
@@ -251,7 +251,7 @@ mod tests {
         state.witnesses.insert(2);
         assert_eq!(targets(&state, 2, 1, &[3]).unwrap(), [[1, 4]]);
         let too_few = ReplicationFactorError::TooFewBrokers {
-            wanted: 3,
+            factor: 3,
             partition: 0,
             possible: 2,
         };
@@ -276,7 +276,7 @@ mod tests {
             slow_disks: [3].into(),
             ..PlanInput::default()
         };
-        let planned = |wanted| plan(&input, topic, wanted, &|_| None);
+        let planned = |factor| plan(&input, topic, factor, &|_| None);
         assert_eq!(planned(3).unwrap()[0].target, Some(vec![1, 2, 4]));
         assert_eq!(planned(1), Err(ReplicationFactorError::Leaderless(0)));
     }
@@ -321,8 +321,8 @@ mod tests {
     fn added_replicas_spread_each_leaders_successors() {
         let singles: [&[i32]; 4] = [&[1], &[2], &[3], &[4]];
         let state = state([""; 4], &singles.repeat(3));
-        for wanted in [2, 3] {
-            let grown = targets(&state, wanted, 1, &[]).unwrap();
+        for factor in [2, 3] {
+            let grown = targets(&state, factor, 1, &[]).unwrap();
             assert!(grown.iter().map(|r| r[0]).eq([1, 2, 3, 4].repeat(3)));
             let pairs: BTreeSet<&[i32]> = grown.iter().map(|r| &r[..2]).collect();
             assert_eq!(pairs.len(), 12, "{grown:?}");

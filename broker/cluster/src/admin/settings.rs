@@ -33,7 +33,7 @@ pub enum AlterBrokerError {
     #[error(
         "min.insync.replicas cannot be set per broker: set it for the whole cluster, or for topics"
     )]
-    OfAllOnly,
+    ClusterWideOnly,
     #[error(
         "{0}: with logd.rpc.tls=on it would be locked out. Give each broker a certificate, start it with rpc.tls = \
          \"optional\", and try again"
@@ -50,25 +50,25 @@ const RPC_TLS: &str = "logd.rpc.tls";
 
 /// The same change, with the names that settings are stored under, and the values that its lists
 /// start from.
-fn named(
-    said: &Arc<ConfigOverrides>,
+fn normalized(
+    overrides: &Arc<ConfigOverrides>,
     broker: Option<i32>,
-    wanted: Alteration,
+    request: Alteration,
 ) -> Result<BrokerAlteration, SettingError> {
-    let changes = wanted.changes.into_iter();
+    let changes = request.changes.into_iter();
     let changes: BTreeMap<String, ConfigChange> = changes
         .map(|(key, change)| (settings::name_of(&key).to_owned(), change))
         .collect_btree();
     let mut lists = BTreeMap::new();
     for (key, change) in &changes {
         if matches!(change, ConfigChange::Append(_) | ConfigChange::Subtract(_)) {
-            lists.insert(key.clone(), settings::list_here(said, broker, key)?);
+            lists.insert(key.clone(), settings::list_here(overrides, broker, key)?);
         }
     }
     Ok(BrokerAlteration {
         broker,
         alteration: Alteration {
-            replace: wanted.replace,
+            replace: request.replace,
             changes,
         },
         lists,
@@ -96,7 +96,7 @@ impl ConfigAdmin {
     pub fn alter_brokers(
         &self,
         broker: Option<i32>,
-        wanted: Alteration,
+        request: Alteration,
         validate_only: bool,
     ) -> BoxFuture<'_, Result<(), AlterBrokerError>> {
         Box::pin(async move {
@@ -104,23 +104,23 @@ impl ConfigAdmin {
             if let Some(id) = broker.filter(|id| !view.brokers.contains_key(id)) {
                 return Err(AlterBrokerError::UnknownBroker(id));
             }
-            let mut wanted = named(&view.settings, broker, wanted)?;
-            let kept = self.check_setting(&view, &wanted)?;
-            for (name, change) in &mut wanted.alteration.changes {
+            let mut request = normalized(&view.settings, broker, request)?;
+            let kept = self.check_setting(&view, &request)?;
+            for (name, change) in &mut request.alteration.changes {
                 if let (ConfigChange::Set(value), Some(kept)) = (change, kept.get(name)) {
                     value.clone_from(kept);
                 }
             }
             // `auto` is `on` for each broker that has a certificate.
-            if let Some(ConfigChange::Set(mode)) = wanted.alteration.changes.get(RPC_TLS)
+            if let Some(ConfigChange::Set(mode)) = request.alteration.changes.get(RPC_TLS)
                 && matches!(mode.as_str(), "on" | "auto")
             {
                 let reached = self.all_reach_all_over_tls().await;
                 reached.map_err(AlterBrokerError::LockedOut)?;
             }
-            let keys: Vec<String> = wanted.alteration.changes.keys().cloned().collect();
+            let keys: Vec<String> = request.alteration.changes.keys().cloned().collect();
             let set: Vec<String> = kept.into_keys().collect();
-            let command = Command::AlterBrokers(wanted);
+            let command = Command::AlterBrokers(request);
             if validate_only {
                 return Ok(self.metadata.could_admit(&view, &command)?);
             }
@@ -144,16 +144,19 @@ impl ConfigAdmin {
     fn check_setting(
         &self,
         view: &ClusterState,
-        wanted: &BrokerAlteration,
+        request: &BrokerAlteration,
     ) -> Result<BTreeMap<String, String>, AlterBrokerError> {
         let mut after = (*view.settings).clone();
-        after.set(wanted.broker, altered_broker_config(&view.settings, wanted));
-        let keys = wanted.alteration.changes.keys();
+        after.set(
+            request.broker,
+            altered_broker_config(&view.settings, request),
+        );
+        let keys = request.alteration.changes.keys();
         let named: BTreeSet<String> = keys.cloned().collect_btree();
-        let kept = settings::check(&self.settings.snapshot(), wanted.broker, &named, &after)?;
+        let kept = settings::check(&self.settings.snapshot(), request.broker, &named, &after)?;
         // All brokers must have the same value of this one.
-        match wanted.broker.is_some() && kept.contains_key(MIN_INSYNC) {
-            true => Err(AlterBrokerError::OfAllOnly),
+        match request.broker.is_some() && kept.contains_key(MIN_INSYNC) {
+            true => Err(AlterBrokerError::ClusterWideOnly),
             false => Ok(kept),
         }
     }
@@ -226,10 +229,14 @@ impl ConfigAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::Answer;
+    use crate::metadata::command::CommandResult;
     use crate::metadata::targets::tests::cluster;
 
-    fn alter(s: &mut ClusterState, broker: Option<i32>, pairs: &[(&str, ConfigChange)]) -> Answer {
+    fn alter(
+        s: &mut ClusterState,
+        broker: Option<i32>,
+        pairs: &[(&str, ConfigChange)],
+    ) -> CommandResult {
         let pairs = pairs.iter();
         let changes = pairs.map(|(k, c)| ((*k).to_owned(), c.clone())).collect();
         let alteration = Alteration {
@@ -252,9 +259,12 @@ mod tests {
         let mut s = cluster(&[1, 2]);
         assert_eq!(
             alter(&mut s, None, &[("a", set("1")), ("b", set("2"))]),
-            Answer::Done
+            CommandResult::Done
         );
-        assert_eq!(alter(&mut s, Some(2), &[("a", set("3"))]), Answer::Done);
+        assert_eq!(
+            alter(&mut s, Some(2), &[("a", set("3"))]),
+            CommandResult::Done
+        );
         assert_eq!(s.settings.all["a"], "1");
         assert_eq!(s.settings.each[&2]["a"], "3");
         assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
@@ -283,10 +293,10 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_there_is_not_has_no_settings_and_one_that_left_has_none_any_more() {
+    fn an_unknown_broker_gets_no_settings() {
         let mut s = cluster(&[1]);
         let refused = alter(&mut s, Some(9), &[("a", set("1"))]);
-        assert_eq!(refused, Answer::Refused(Refusal::UnknownBroker(9)));
+        assert_eq!(refused, CommandResult::Refused(Refusal::UnknownBroker(9)));
         assert!(s.settings.is_empty());
     }
 

@@ -24,7 +24,7 @@ use tracing::info;
 pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Logs configurations that have no effect, for whoever wonders later why they do nothing.
-pub(super) fn tell_unused<'a>(topic: &str, names: impl IntoIterator<Item = &'a String>) {
+pub(super) fn log_unused<'a>(topic: &str, names: impl IntoIterator<Item = &'a String>) {
     for (name, why) in topic_config::without_effect(names) {
         info!(
             topic,
@@ -55,14 +55,14 @@ impl ConfigAdmin {
     pub fn alter_topic<'a>(
         &'a self,
         name: &'a str,
-        wanted: Alteration,
+        request: Alteration,
         validate_only: bool,
     ) -> BoxFuture<'a, Result<(), AlterTopicError>> {
         Box::pin(async move {
             let view = self.metadata.view();
             let topic = view.topic(name).ok_or(AlterTopicError::UnknownTopic)?;
-            let keys: Vec<String> = wanted.changes.keys().cloned().collect();
-            let (overrides, config) = altered_topic_config(topic, &wanted, self.metadata.build())?;
+            let keys: Vec<String> = request.changes.keys().cloned().collect();
+            let (overrides, config) = altered_topic_config(topic, &request, self.metadata.build())?;
             // Values that contradicted each other before do not block other changes.
             if topic
                 .config
@@ -83,7 +83,7 @@ impl ConfigAdmin {
             )?;
             let command = Command::AlterConfig {
                 topic: TopicId(topic.id),
-                alteration: wanted,
+                alteration: request,
             };
             if validate_only {
                 return Ok(self.metadata.could_admit(&view, &command)?);
@@ -94,7 +94,7 @@ impl ConfigAdmin {
                     // minutes.
                     if overrides != topic.overrides {
                         info!(topic = name, ?keys, "topic configuration changed");
-                        tell_unused(name, keys.iter().filter(|key| overrides.contains_key(*key)));
+                        log_unused(name, keys.iter().filter(|key| overrides.contains_key(*key)));
                     }
                     self.await_topic_config(&topic.id).await;
                     Ok(())
@@ -141,7 +141,7 @@ impl ConfigAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::Answer;
+    use crate::metadata::command::CommandResult;
     use crate::metadata::command::ConfigChange;
     use crate::metadata::state::ClusterState;
     use crate::metadata::targets::tests::cluster;
@@ -156,7 +156,7 @@ mod tests {
         pairs.map(|(k, c)| ((*k).to_owned(), c.clone())).collect()
     }
 
-    fn alter(s: &mut ClusterState, replace: bool, pairs: &[(&str, ConfigChange)]) -> Answer {
+    fn alter(s: &mut ClusterState, replace: bool, pairs: &[(&str, ConfigChange)]) -> CommandResult {
         s.apply(Command::AlterConfig {
             topic: TopicId(id()),
             alteration: Alteration {
@@ -180,11 +180,11 @@ mod tests {
         let mut s = cluster(&[1]);
         assert_eq!(
             alter(&mut s, false, &[("retention.ms", set("5"))]),
-            Answer::Done
+            CommandResult::Done
         );
         assert_eq!(
             alter(&mut s, false, &[("segment.ms", set("7"))]),
-            Answer::Done
+            CommandResult::Done
         );
         assert_eq!(overrides(&s), [("retention.ms", "5"), ("segment.ms", "7")]);
         alter(&mut s, false, &[("retention.ms", ConfigChange::Delete)]);
@@ -233,7 +233,10 @@ mod tests {
                 false,
                 &[("retention.ms", change), ("segment.ms", set("7"))],
             );
-            assert!(matches!(refused, Answer::Refused(Refusal::Config(_))));
+            assert!(matches!(
+                refused,
+                CommandResult::Refused(Refusal::Config(_))
+            ));
         }
         assert_eq!(overrides(&s), []);
     }
@@ -250,7 +253,7 @@ mod tests {
             let pairs = [("segment.ms", set("7")), (bad.0, set(bad.1))];
             let refused = alter(&mut s, false, &pairs);
             assert!(
-                matches!(&refused, Answer::Refused(Refusal::Config(why)) if why.contains(bad.0)),
+                matches!(&refused, CommandResult::Refused(Refusal::Config(why)) if why.contains(bad.0)),
                 "{refused:?}"
             );
         }
@@ -261,7 +264,7 @@ mod tests {
     fn what_is_not_there_can_be_deleted() {
         let mut s = cluster(&[1]);
         let deleted = alter(&mut s, false, &[("no.such.key", ConfigChange::Delete)]);
-        assert_eq!(deleted, Answer::Done);
+        assert_eq!(deleted, CommandResult::Done);
     }
 
     #[test]
@@ -272,7 +275,7 @@ mod tests {
             epoch: 0,
         });
         let refused = alter(&mut s, false, &[("segment.ms", set("7"))]);
-        assert_eq!(refused, Answer::Refused(Refusal::UnknownTopic));
+        assert_eq!(refused, CommandResult::Refused(Refusal::UnknownTopic));
     }
 
     #[test]

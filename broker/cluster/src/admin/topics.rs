@@ -6,7 +6,7 @@
 //! Not here: where replicas go if the client does not say (`placement`).
 
 use super::creation_window::CreationWindow;
-use super::topic_configs::tell_unused;
+use super::topic_configs::log_unused;
 use crate::command_error::CommandError;
 use crate::leaders::table::LeaderTable;
 use crate::liveness::BrokerLiveness;
@@ -14,7 +14,7 @@ use crate::load::monitor::LoadMonitor;
 use crate::metadata::command::{Command, Refusal, TopicId, TopicRecord};
 use crate::metadata::headroom::Headroom;
 use crate::metadata::level::AboveLevel;
-use crate::metadata::placement::{PlacementError, USUAL_REPLICATION, default_replication, place};
+use crate::metadata::placement::{DEFAULT_REPLICATION, PlacementError, default_replication, place};
 use crate::metadata::remote_state::TopicDefinition;
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
@@ -87,7 +87,7 @@ pub enum CreateTopicError {
     #[error("{0}")]
     InvalidRequest(String),
     #[error("Excessively large number of partitions per request: at most {0}. Split the request.")]
-    TooMuchAtOnce(i32),
+    TooManyPartitions(i32),
     #[error(transparent)]
     Quota(#[from] MutationQuotaExceeded),
     #[error(transparent)]
@@ -123,7 +123,7 @@ pub(super) fn plan(
         return Err(CreateTopicError::Exists(topic.name));
     }
     check_collision(state, &topic.name)?;
-    let wish = wish(state, &topic);
+    let chosen = chosen_factor(state, &topic);
     let overrides = overrides(topic.config)?;
     let config = TopicConfig::parse(&overrides)
         .map_err(|e| CreateTopicError::InvalidConfig(e.to_string()))?;
@@ -163,7 +163,7 @@ pub(super) fn plan(
         TopicRecord {
             internal: topic.internal,
             disks: disks(state, &partitions),
-            replication: wish,
+            replication: chosen,
             manually_placed,
             overrides,
             ..TopicRecord::new(id, topic.name, partitions)
@@ -190,13 +190,13 @@ fn permit_single_copy(
 }
 
 /// How many replicas the client wants for good. `None` while there are fewer than
-/// [`USUAL_REPLICATION`] brokers, as the client has no choice then: such a topic gets more replicas
+/// [`DEFAULT_REPLICATION`] brokers, as the client has no choice then: such a topic gets more replicas
 /// when the cluster grows. Witnesses count here: with one, two replicas are a choice.
-fn wish(state: &ClusterState, topic: &NewTopic) -> Option<i16> {
-    let widths = topic.assignments.first().map(|(_, r)| r.len());
-    let width = widths.and_then(|w| i16::try_from(w).ok());
-    let wanted = topic.replication.or(width);
-    wanted.filter(|_| state.brokers.len() >= USUAL_REPLICATION)
+fn chosen_factor(state: &ClusterState, topic: &NewTopic) -> Option<i16> {
+    let assigned = topic.assignments.first().map(|(_, r)| r.len());
+    let factor = assigned.and_then(|w| i16::try_from(w).ok());
+    let requested = topic.replication.or(factor);
+    requested.filter(|_| state.brokers.len() >= DEFAULT_REPLICATION)
 }
 
 pub(super) fn disks(state: &ClusterState, partitions: &[Vec<i32>]) -> BTreeMap<i32, u64> {
@@ -280,13 +280,13 @@ fn placed(
         alive,
         headroom,
     )
-    .map_err(|PlacementError::TooFewBrokers { wanted, brokers }| {
-        let note = match state.witnesses.is_empty() {
+    .map_err(|PlacementError::TooFewBrokers { factor, brokers }| {
+        let hint = match state.witnesses.is_empty() {
             true => "",
             false => " Witnesses hold no partitions.",
         };
         CreateTopicError::InvalidReplication(format!(
-            "Replication factor {wanted} is larger than the number of brokers, {brokers}.{note}"
+            "Replication factor {factor} is larger than the number of brokers, {brokers}.{hint}"
         ))
     })
 }
@@ -305,16 +305,16 @@ fn assigned(
     }
     check_partitions(assignments.len() as i64)?;
     assignments.sort_by_key(|(index, _)| *index);
-    let width = assignments.first().map_or(0, |(_, r)| r.len());
+    let factor = assignments.first().map_or(0, |(_, r)| r.len());
     for (expected, (index, replicas)) in assignments.iter().enumerate() {
         if *index != expected as i32 {
             return wrong(format!(
                 "Partitions must be numbered from 0 without gaps; {expected} is missing."
             ));
         }
-        if replicas.is_empty() || replicas.len() != width {
+        if replicas.is_empty() || replicas.len() != factor {
             return wrong(format!(
-                "Partition {index} has {}, partition 0 has {width}.",
+                "Partition {index} has {}, partition 0 has {factor}.",
                 plural(replicas.len(), "replica")
             ));
         }
@@ -328,7 +328,7 @@ fn assigned(
                 "Partition {index} names broker {witness}, which is a witness and holds no partitions."
             ));
         }
-        if replicas.iter().collect::<HashSet<_>>().len() != width {
+        if replicas.iter().collect::<HashSet<_>>().len() != factor {
             return wrong(format!("Partition {index} names a broker twice."));
         }
     }
@@ -389,18 +389,18 @@ impl TopicAdmin {
     ) -> BoxFuture<'a, Vec<Result<CreatedTopic, CreateTopicError>>> {
         Box::pin(async move {
             let mut names = HashSet::new();
-            let twice: HashSet<String> = topics
+            let duplicates: HashSet<String> = topics
                 .iter()
                 .filter(|t| !names.insert(t.name.clone()))
                 .map(|t| t.name.clone())
                 .collect();
-            let mut answers: Vec<Result<_, _>> = Vec::with_capacity(topics.len());
+            let mut results: Vec<Result<_, _>> = Vec::with_capacity(topics.len());
             let mut budget = PARTITIONS_PER_REQUEST_MAX;
             let mut window = CreationWindow::new(deadline);
             for topic in topics {
                 // A validation waits for nothing else.
                 consume_budget().await;
-                if let Some(Ok(CreatedTopic { id, partitions, .. })) = answers.last()
+                if let Some(Ok(CreatedTopic { id, partitions, .. })) = results.last()
                     && !validate_only
                     // A partition whose preferred leader is down takes seconds however few others there are.
                     && self.are_all_brokers_alive()
@@ -409,7 +409,7 @@ impl TopicAdmin {
                         |id, count| async move { self.partitions_serve(&id, 0..count).await };
                     window.add(*id, *partitions, serving).await;
                 }
-                answers.push(if twice.contains(&topic.name) {
+                results.push(if duplicates.contains(&topic.name) {
                     Err(CreateTopicError::InvalidRequest(format!(
                         "Topic '{}' is named twice in the request.",
                         topic.name
@@ -420,10 +420,10 @@ impl TopicAdmin {
                 });
             }
             if !validate_only {
-                self.wait_until_serving(&mut answers, window.time_left())
+                self.wait_until_serving(&mut results, window.time_left())
                     .await;
             }
-            answers
+            results
         })
     }
 
@@ -451,7 +451,9 @@ impl TopicAdmin {
         }
         let (record, created) = self.plan_checked(&state, topic)?;
         if created.partitions > *budget {
-            return Err(CreateTopicError::TooMuchAtOnce(PARTITIONS_PER_REQUEST_MAX));
+            return Err(CreateTopicError::TooManyPartitions(
+                PARTITIONS_PER_REQUEST_MAX,
+            ));
         }
         if !validate_only && !quota(created.partitions) {
             return Err(MutationQuotaExceeded.into());
@@ -477,7 +479,7 @@ impl TopicAdmin {
             }
             Ok(()) => {
                 info!(topic = name, topic_id = %TopicId(created.id), partitions = created.partitions, "topic created");
-                tell_unused(&name, created.overrides.keys());
+                log_unused(&name, created.overrides.keys());
                 Ok(created)
             }
             Err(error) => Err(CreateTopicError::Unavailable(error.to_string())),
@@ -543,7 +545,7 @@ impl TopicAdmin {
         let brokers = state
             .brokers
             .keys()
-            .filter(|node| state.takes_more(**node))
+            .filter(|node| state.accepts_replicas(**node))
             .count();
         let headroom = self.load.headroom(&state);
         let is_healthy = |node| self.liveness.is_healthy(node);
@@ -578,23 +580,23 @@ impl TopicAdmin {
 
     async fn wait_until_serving(
         &self,
-        answers: &mut [Result<CreatedTopic, CreateTopicError>],
+        results: &mut [Result<CreatedTopic, CreateTopicError>],
         deadline: Duration,
     ) {
         let all = async {
-            for created in answers.iter().flatten() {
+            for created in results.iter().flatten() {
                 let all = 0..created.partitions;
                 self.partitions_serve(&created.id, all).await;
             }
         };
         if tokio::time::timeout(deadline, all).await.is_err() {
-            for answer in answers.iter_mut() {
-                let Ok(created) = answer else { continue };
+            for result in results.iter_mut() {
+                let Ok(created) = result else { continue };
                 let mut offline =
                     (0..created.partitions).filter(|index| !self.serves(&created.id, *index));
                 if let Some(first) = offline.next() {
                     let leaderless = 1 + offline.count();
-                    *answer = Err(CreateTopicError::TimedOut { first, leaderless });
+                    *result = Err(CreateTopicError::TimedOut { first, leaderless });
                 }
             }
         }
@@ -654,13 +656,13 @@ impl TopicAdmin {
         ids: Vec<Uuid>,
     ) -> BoxFuture<'_, Vec<Result<(), DeleteTopicError>>> {
         Box::pin(async move {
-            let mut answers = Vec::with_capacity(ids.len());
+            let mut results = Vec::with_capacity(ids.len());
             for id in ids {
                 let deletion = Command::DeleteTopic {
                     id: TopicId(id),
                     epoch: self.highest_epoch(&id),
                 };
-                answers.push(match self.metadata.propose(deletion).await {
+                results.push(match self.metadata.propose(deletion).await {
                     Err(CommandError::Refused(_)) => Err(DeleteTopicError::Unknown),
                     Ok(()) => {
                         info!(topic_id = %TopicId(id), "topic deleted");
@@ -669,7 +671,7 @@ impl TopicAdmin {
                     Err(error) => Err(DeleteTopicError::Unavailable(error.to_string())),
                 });
             }
-            answers
+            results
         })
     }
 }

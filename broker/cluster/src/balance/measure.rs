@@ -49,7 +49,10 @@ impl LoadBalancer {
         &self,
         state: &ClusterState,
     ) -> Result<BTreeMap<i32, BrokerReport>, LoadPlanError> {
-        let brokers = state.brokers.values().filter(|b| state.takes_more(b.id));
+        let brokers = state
+            .brokers
+            .values()
+            .filter(|b| state.accepts_replicas(b.id));
         let reports = brokers.map(|broker| async move {
             let node = broker.id;
             let load = self.planner.partition_load_of(broker).await;

@@ -127,15 +127,15 @@ fn obstacle(seen: &Observation<'_>) -> Option<Decision> {
     if !seen.is_controller {
         return Some(Decision::NotController);
     }
-    let moving = || seen.state.moving().count();
+    let count = || seen.state.reassignments().count();
     let (state, reason) = if !seen.settings.enable {
         (BalancerState::Disabled, "balance.enable is false".into())
     } else if let Some(problem) = (seen.problem)() {
         (BalancerState::Paused, problem)
-    } else if moving() > 0 {
+    } else if count() > 0 {
         (
             BalancerState::Reassigning,
-            format!("{} in progress", plural(moving(), "reassignment")),
+            format!("{} in progress", plural(count(), "reassignment")),
         )
     } else {
         return None;
@@ -150,7 +150,7 @@ fn obstacle(seen: &Observation<'_>) -> Option<Decision> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::targets::tests::{ask, cluster, over};
+    use crate::metadata::targets::tests::{cluster, complete, reassign};
 
     struct Fixture {
         policy: Policy,
@@ -257,10 +257,10 @@ mod tests {
     fn interval_and_cooldown_begin_when_a_reassignment_ends() {
         let mut fixture = Fixture::new();
         fixture.holds(0);
-        ask(Arc::make_mut(&mut fixture.state), Some(&[1, 3]));
+        reassign(Arc::make_mut(&mut fixture.state), Some(&[1, 3]));
         assert_eq!(fixture.holds(1).state, BalancerState::Reassigning);
         assert_eq!(fixture.holds(500).state, BalancerState::Reassigning);
-        over(Arc::make_mut(&mut fixture.state), &[1, 3]);
+        complete(Arc::make_mut(&mut fixture.state), &[1, 3]);
         fixture.plans_an_interval_after(501);
         fixture.decide(600);
         assert!(fixture.is_cooling_down());
@@ -272,7 +272,7 @@ mod tests {
     fn a_change_of_the_preferred_leader_restarts_the_interval() {
         let mut fixture = Fixture::new();
         fixture.holds(0);
-        ask(Arc::make_mut(&mut fixture.state), Some(&[2, 1]));
+        reassign(Arc::make_mut(&mut fixture.state), Some(&[2, 1]));
         fixture.plans_an_interval_after(9);
         assert!(fixture.is_cooling_down());
     }
@@ -282,7 +282,7 @@ mod tests {
         let mut fixture = Fixture::new();
         fixture.is_controller = false;
         assert_eq!(fixture.decide(0), Decision::NotController);
-        ask(Arc::make_mut(&mut fixture.state), Some(&[2, 1]));
+        reassign(Arc::make_mut(&mut fixture.state), Some(&[2, 1]));
         assert_eq!(fixture.decide(1), Decision::NotController);
         fixture.is_controller = true;
         fixture.plans_an_interval_after(50);

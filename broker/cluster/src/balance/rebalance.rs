@@ -75,7 +75,7 @@ impl LoadBalancer {
         let moves = &rebalance.plan.moves;
         let is_unchanged =
             |planned: &Move| planned.current_target(then) == planned.current_target(&now);
-        if then.duties != now.duties || !moves.iter().all(is_unchanged) {
+        if then.lifecycles != now.lifecycles || !moves.iter().all(is_unchanged) {
             return Err(LoadPlanError::Outdated);
         }
         Ok(self.reassignments.submit(moves.clone()).await)
@@ -83,8 +83,8 @@ impl LoadBalancer {
 }
 
 fn check_no_reassignments(state: &ClusterState) -> Result<(), LoadPlanError> {
-    match state.moving().count() {
+    match state.reassignments().count() {
         0 => Ok(()),
-        moving => Err(LoadPlanError::Reassigning(moving)),
+        count => Err(LoadPlanError::Reassigning(count)),
     }
 }

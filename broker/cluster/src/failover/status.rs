@@ -30,15 +30,15 @@ pub(super) fn action_of(
 ) -> Action {
     // Read before the log, which a leader can extend only after changing the vote.
     let promised_term = partition.raft().promised_term();
-    let outlook = partition.election_state();
+    let election = partition.election_state();
     let is_broken = partition.is_damaged() || partition.raft().failure().is_some();
     let replica = ReplicaState {
         disk: host.disk(),
-        term: outlook.term,
+        term: election.term,
         promised_term,
-        last: outlook.last,
+        last: election.last,
         voter_sets: &partition.raft().voter_sets(),
-        leads: outlook.leads,
+        leads: election.leads,
         serving: partition.leadership().serving,
         intact: !is_broken && partition.has_reached_floor(),
         pairing: partition.pairing(),
@@ -62,25 +62,25 @@ pub fn replica_statuses(
 ) -> rpc::ReplicaStatusResponse {
     let status = |group: &rpc::GroupId| {
         let topic = <[u8; 16]>::try_from(&group.topic_id[..]).ok()?;
-        let (outlook, serving) = if topic == METADATA_TOPIC {
+        let (election, serving) = if topic == METADATA_TOPIC {
             (host.metadata_group().election_state(), false)
         } else {
             let partition = registry.get(&Uuid::from_bytes(topic), group.partition as i32);
             let partition = partition.filter(|p| p.generation() == group.generation)?;
             // A leader's log only grows, so the entry counts if the term is the same before and after.
             let before = partition.leadership();
-            let outlook = partition.election_state();
+            let election = partition.election_state();
             let is_unchanged = before.serving && before.term == partition.leadership().term;
-            (outlook, is_unchanged && partition.lease().is_active())
+            (election, is_unchanged && partition.lease().is_active())
         };
-        let hears_leader = outlook
+        let has_live_leader = election
             .leader
             .is_some_and(|l| host.detector().has_heartbeat_from(l));
-        let (term, index) = outlook.last;
+        let (term, index) = election.last;
         Some(rpc::ReplicaStatus {
-            votes: outlook.votes,
+            votes: election.votes,
             serving,
-            has_leader: outlook.leads || hears_leader,
+            has_leader: election.leads || has_live_leader,
             last: Some(rpc::LogId { term, index }),
         })
     };

@@ -149,11 +149,11 @@ impl TwoReplicaFailoverTask {
             batches.map(move |batch| (*leader, batch))
         });
         let batches: Vec<_> = batches.collect();
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for (leader, batch) in batches {
-            asked.push(self.ask_leader(leader, batch));
+            requests.push(self.ask_leader(leader, batch));
         }
-        join_all(asked).await;
+        join_all(requests).await;
         if connectivity.has_controller {
             self.record_ends(&work.ends).await;
         }
@@ -380,11 +380,11 @@ fn end_of(state: &ClusterState, topic: &Topic, partition: &Partition) -> Option<
     let disk_of = |node: &i32| state.brokers.get(node).map(|broker| broker.replica);
     let assigned: Option<BTreeSet<DiskId>> = topic.target(index)?.iter().map(disk_of).collect();
     let members = partition.raft().members();
-    let settled_at = members.stable_membership_version().checked_sub(1)?;
+    let membership_index = members.stable_membership_version().checked_sub(1)?;
     (members.voters.len() > 1 || members.voters == assigned?).then_some(FailoverEnd {
         topic: TopicId(topic.id),
         partition: index,
         term: failover.term,
-        index: settled_at,
+        index: membership_index,
     })
 }

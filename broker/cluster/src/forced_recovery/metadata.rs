@@ -19,8 +19,8 @@ use crate::membership::file::{MembershipFile, MembershipFileError, PendingMetada
 use crate::membership::stale_copy::StaleCopy;
 use crate::metadata::command::Command;
 use crate::metadata::machine::{METADATA_LOG, encode};
-use crate::replicas::generations::FORCE_PATIENCE;
-use crate::replicas::heal;
+use crate::replicas::generations::PROMOTION_TIMEOUT;
+use crate::replicas::rebuild;
 use futures_util::future::BoxFuture;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{Connector, disk_id};
@@ -32,14 +32,14 @@ use std::path::Path;
 
 /// How far the new term is above every term known here: what is left of the old group may still
 /// hold some elections.
-const TERMS_APART: u64 = 1_000;
+const TERM_GAP: u64 = 1_000;
 
 #[derive(Debug, thiserror::Error)]
-pub enum RescueError {
+pub enum MetadataRecoveryError {
     #[error("{0} is not the data directory of a cluster member: there is no metadata to recover")]
-    NoCard(String),
+    NoMembershipFile(String),
     #[error(transparent)]
-    Card(#[from] MembershipFileError),
+    MembershipFile(#[from] MembershipFileError),
     #[error(
         "this broker's metadata log is empty: there is nothing to recover; run this on another \
          broker"
@@ -48,7 +48,7 @@ pub enum RescueError {
     #[error("this broker's metadata log is corrupt ({0}); run this on another broker")]
     Damaged(String),
     #[error("nothing was changed: {0}")]
-    Refused(#[from] RescueRefusal),
+    Refused(#[from] MetadataRecoveryRefusal),
     #[error(
         "the recovery is not finished, and this broker cannot start until it is; run the recovery again: {0}"
     )]
@@ -57,7 +57,7 @@ pub enum RescueError {
 
 /// Why the metadata group is not to be recovered by force from this disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RescueRefusal {
+pub enum MetadataRecoveryRefusal {
     #[error(
         "the broker at {address} has metadata of generation {theirs}, this one of generation \
          {ours}: the metadata was recovered already. Start this broker: it joins the cluster \
@@ -71,7 +71,7 @@ pub enum RescueRefusal {
     #[error(
         "the metadata quorum has a leader, according to the broker at {0}. Start this broker instead"
     )]
-    Led(String),
+    HasLeader(String),
     #[error(
         "this broker and the reachable voters ({0}) are a majority: start this broker and they will elect a \
          controller; no recovery is needed"
@@ -80,16 +80,16 @@ pub enum RescueRefusal {
     #[error(
         "this broker is the metadata quorum's only voter: start it and it becomes the controller"
     )]
-    Alone,
+    OnlyVoter,
 }
 
 /// A broker of our cluster that answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Voice {
+pub struct ReachableBroker {
     pub disk: DiskId,
     pub address: String,
     pub lineage: Lineage,
-    pub led: bool,
+    pub has_leader: bool,
 }
 
 /// The generation that a recovery from this disk would begin. `voters`: who votes in its group; two
@@ -98,66 +98,67 @@ fn decide(
     me: DiskId,
     ours: Lineage,
     voters: &[BTreeSet<DiskId>],
-    heard: &[Voice],
-) -> Result<u32, RescueRefusal> {
-    let later = |v: &&Voice| v.lineage.generation > ours.generation;
-    if let Some(later) = heard.iter().find(later) {
-        return Err(RescueRefusal::MetadataSuperseded {
+    reachable: &[ReachableBroker],
+) -> Result<u32, MetadataRecoveryRefusal> {
+    let later = |b: &&ReachableBroker| b.lineage.generation > ours.generation;
+    if let Some(later) = reachable.iter().find(later) {
+        return Err(MetadataRecoveryRefusal::MetadataSuperseded {
             address: later.address.clone(),
             theirs: later.lineage.generation,
             ours: ours.generation,
         });
     }
     let next = ours.generation + 1;
-    let apart = |v: &Voice| v.lineage.generation == ours.generation && v.lineage != ours;
-    if heard.iter().any(apart) {
+    let diverges =
+        |b: &ReachableBroker| b.lineage.generation == ours.generation && b.lineage != ours;
+    if reachable.iter().any(diverges) {
         // Two groups were recovered apart from each other. One of them needs a later generation
         // than the other.
         return Ok(next);
     }
-    let like_us = || heard.iter().filter(|v| v.lineage == ours);
-    if let Some(led) = like_us().find(|v| v.led) {
-        return Err(RescueRefusal::Led(led.address.clone()));
+    let same_lineage = || reachable.iter().filter(|b| b.lineage == ours);
+    if let Some(peer) = same_lineage().find(|b| b.has_leader) {
+        return Err(MetadataRecoveryRefusal::HasLeader(peer.address.clone()));
     }
-    let able = |disk: &DiskId| *disk == me || like_us().any(|v| v.disk == *disk);
-    let carried = |electorate: &BTreeSet<DiskId>| {
-        let there = electorate.iter().filter(|v| able(v)).count();
-        2 * there > electorate.len()
+    let is_available = |disk: &DiskId| *disk == me || same_lineage().any(|b| b.disk == *disk);
+    let has_majority = |voter_set: &BTreeSet<DiskId>| {
+        let count = voter_set.iter().filter(|v| is_available(v)).count();
+        2 * count > voter_set.len()
     };
-    if !voters.iter().all(carried) {
+    if !voters.iter().all(has_majority) {
         return Ok(next);
     }
-    let voting = |v: &&Voice| voters.iter().any(|e| e.contains(&v.disk));
-    let others: Vec<&str> = like_us()
+    let voting = |b: &&ReachableBroker| voters.iter().any(|set| set.contains(&b.disk));
+    let others: Vec<&str> = same_lineage()
         .filter(voting)
-        .map(|v| v.address.as_str())
+        .map(|b| b.address.as_str())
         .collect();
     match others.is_empty() {
-        true => Err(RescueRefusal::Alone),
-        false => Err(RescueRefusal::Majority(others.join(", "))),
+        true => Err(MetadataRecoveryRefusal::OnlyVoter),
+        false => Err(MetadataRecoveryRefusal::Majority(others.join(", "))),
     }
 }
 
 /// What was found, and what would be done.
 #[derive(Debug)]
-pub struct Plan {
-    card: MembershipFile,
+pub struct RecoveryPlan {
+    membership: MembershipFile,
     me: DiskId,
     last: EntryId,
     voters: Vec<BTreeSet<DiskId>>,
     /// What each address said.
-    answers: BTreeMap<String, Result<SeedIdentity, String>>,
-    verdict: Result<u32, RescueRefusal>,
+    responses: BTreeMap<String, Result<SeedIdentity, String>>,
+    decision: Result<u32, MetadataRecoveryRefusal>,
 }
 
 /// A stopped broker whose metadata is to be recovered.
 #[derive(Debug)]
-pub struct Rescue {
-    plan: Plan,
+pub struct MetadataRecovery {
+    plan: RecoveryPlan,
     log: Log,
 }
 
-impl Rescue {
+impl MetadataRecovery {
     /// Reads what the disk has, and asks at every known address who is there. Changes nothing.
     ///
     /// # Errors
@@ -166,25 +167,27 @@ impl Rescue {
         data_dir: &'a Path,
         disk: &'a Disk,
         seeds: &'a [String],
-        by: &'a Connector,
-    ) -> BoxFuture<'a, Result<Self, RescueError>> {
+        connector: &'a Connector,
+    ) -> BoxFuture<'a, Result<Self, MetadataRecoveryError>> {
         Box::pin(async move {
-            let card = MembershipFile::read(&DataDir::local(data_dir))?;
-            let card = card.ok_or_else(|| RescueError::NoCard(data_dir.display().to_string()))?;
+            let membership = MembershipFile::read(&DataDir::local(data_dir))?;
+            let membership = membership.ok_or_else(|| {
+                MetadataRecoveryError::NoMembershipFile(data_dir.display().to_string())
+            })?;
             if disk.log(METADATA_LOG).is_none()
-                || card.unfinished == Some(PendingMetadataChange::Adoption)
+                || membership.unfinished == Some(PendingMetadataChange::Adoption)
             {
-                return Err(RescueError::Empty);
+                return Err(MetadataRecoveryError::Empty);
             }
-            let damaged = |why: String| RescueError::Damaged(why);
+            let damaged = |why: String| MetadataRecoveryError::Damaged(why);
             let log = disk.open_log(METADATA_LOG, LogOptions::default());
             let log = log.map_err(|e| damaged(e.to_string()))?;
             if let Some(damage) = log.fenced() {
                 return Err(damaged(damage.to_string()));
             }
-            let last = log.bounds().last.ok_or(RescueError::Empty)?;
+            let last = log.bounds().last.ok_or(MetadataRecoveryError::Empty)?;
             let named = stored_voter_sets(&log).map_err(|e| damaged(e.to_string()))?;
-            let voters = match &card.unfinished {
+            let voters = match &membership.unfinished {
                 // The log may name only this disk by now.
                 Some(PendingMetadataChange::Recovery { voters }) => voters.clone(),
                 _ => named,
@@ -193,21 +196,26 @@ impl Rescue {
                 return Err(damaged("it names no voters".into()));
             }
             let me = disk_id(disk.identity().id);
-            let answers = ask(&card, seeds, by).await;
-            let verdict = decide(me, card.lineage, &voters, &voices(&card, me, &answers));
-            let plan = Plan {
-                card,
+            let responses = identify_all(&membership, seeds, connector).await;
+            let decision = decide(
+                me,
+                membership.lineage,
+                &voters,
+                &reachable_brokers(&membership, me, &responses),
+            );
+            let plan = RecoveryPlan {
+                membership,
                 me,
                 last,
                 voters,
-                answers,
-                verdict,
+                responses,
+                decision,
             };
             Ok(Self { plan, log })
         })
     }
 
-    pub fn show(&self) -> &Plan {
+    pub fn summary(&self) -> &RecoveryPlan {
         &self.plan
     }
 
@@ -215,95 +223,97 @@ impl Rescue {
     ///
     /// # Errors
     /// If it is refused, or the disk fails.
-    pub fn carry_out(self, data_dir: &Path) -> BoxFuture<'_, Result<Lineage, RescueError>> {
+    pub fn execute(self, data_dir: &Path) -> BoxFuture<'_, Result<Lineage, MetadataRecoveryError>> {
         Box::pin(async move {
-            let Plan {
-                mut card,
+            let RecoveryPlan {
+                mut membership,
                 me,
                 last,
                 voters,
-                verdict,
+                decision,
                 ..
             } = self.plan;
-            let generation = verdict?;
+            let generation = decision?;
             let first = encode(&Command::MetadataRecovered { generation });
-            let first = first.map_err(|e| RescueError::Damaged(e.to_string()))?;
-            card.unfinished = Some(PendingMetadataChange::Recovery { voters });
-            card.write(&DataDir::local(data_dir))?;
-            let least = last.term.saturating_add(TERMS_APART);
+            let first = first.map_err(|e| MetadataRecoveryError::Damaged(e.to_string()))?;
+            membership.unfinished = Some(PendingMetadataChange::Recovery { voters });
+            membership.write(&DataDir::local(data_dir))?;
+            let least = last.term.saturating_add(TERM_GAP);
             let forced =
                 force_single_voter_with(&self.log, me, least, Some(Proposal::data(first, 1, -1)));
-            let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
+            let forced = tokio::time::timeout(PROMOTION_TIMEOUT, forced).await;
             let forced = forced.map_err(|_| {
-                RescueError::Interrupted(format!("the disk took more than {FORCE_PATIENCE:?}"))
+                MetadataRecoveryError::Interrupted(format!(
+                    "the disk took more than {PROMOTION_TIMEOUT:?}"
+                ))
             })?;
-            let term = forced.map_err(|e| RescueError::Interrupted(e.to_string()))?;
+            let term = forced.map_err(|e| MetadataRecoveryError::Interrupted(e.to_string()))?;
             // The operator has accepted that this copy is the newest.
             let local = DataDir::local(data_dir);
-            heal::forget(&local, METADATA_LOG)
+            rebuild::forget(&local, METADATA_LOG)
                 .and_then(|()| StaleCopy::remove(&local))
-                .map_err(|e| RescueError::Interrupted(e.to_string()))?;
-            card.lineage = Lineage {
+                .map_err(|e| MetadataRecoveryError::Interrupted(e.to_string()))?;
+            membership.lineage = Lineage {
                 generation,
                 survivor: me,
                 term,
             };
-            card.unfinished = None;
-            let written = card.write(&DataDir::local(data_dir));
-            written.map_err(|e| RescueError::Interrupted(e.to_string()))?;
-            Ok(card.lineage)
+            membership.unfinished = None;
+            let written = membership.write(&DataDir::local(data_dir));
+            written.map_err(|e| MetadataRecoveryError::Interrupted(e.to_string()))?;
+            Ok(membership.lineage)
         })
     }
 }
 
-async fn ask(
-    card: &MembershipFile,
+async fn identify_all(
+    membership: &MembershipFile,
     seeds: &[String],
-    by: &Connector,
+    connector: &Connector,
 ) -> BTreeMap<String, Result<SeedIdentity, String>> {
-    let peers = card.peers.values().map(|(_, address)| address);
+    let peers = membership.peers.values().map(|(_, address)| address);
     let addresses: BTreeSet<&String> = peers.chain(seeds).collect_btree();
-    let asked = addresses.into_iter().map(|address| async {
-        let answer = identify(address, by, None).await;
-        (address.clone(), answer)
+    let requests = addresses.into_iter().map(|address| async {
+        let response = identify(address, connector, None).await;
+        (address.clone(), response)
     });
-    let answers = futures_util::future::join_all(asked).await;
-    answers.into_iter().collect_btree()
+    let responses = futures_util::future::join_all(requests).await;
+    responses.into_iter().collect_btree()
 }
 
-fn voices(
-    card: &MembershipFile,
+fn reachable_brokers(
+    membership: &MembershipFile,
     me: DiskId,
-    answers: &BTreeMap<String, Result<SeedIdentity, String>>,
-) -> Vec<Voice> {
-    let heard = answers.iter().filter_map(|(address, answer)| {
-        let h = answer.as_ref().ok()?;
-        (h.cluster_id == card.cluster_id && h.disk != me).then(|| Voice {
-            disk: h.disk,
+    responses: &BTreeMap<String, Result<SeedIdentity, String>>,
+) -> Vec<ReachableBroker> {
+    let reachable = responses.iter().filter_map(|(address, response)| {
+        let seed = response.as_ref().ok()?;
+        (seed.cluster_id == membership.cluster_id && seed.disk != me).then(|| ReachableBroker {
+            disk: seed.disk,
             address: address.clone(),
-            lineage: h.lineage,
-            led: h.metadata_led,
+            lineage: seed.lineage,
+            has_leader: seed.metadata_led,
         })
     });
-    heard.collect()
+    reachable.collect()
 }
 
-impl Plan {
+impl RecoveryPlan {
     /// Why it would be refused, if it would be.
-    pub fn refusal(&self) -> Option<&RescueRefusal> {
-        self.verdict.as_ref().err()
+    pub fn refusal(&self) -> Option<&MetadataRecoveryRefusal> {
+        self.decision.as_ref().err()
     }
 
-    fn said_at(&self, disk: DiskId, address: &str) -> String {
-        match self.answers.get(address) {
-            Some(Ok(h)) if h.disk != disk => {
+    fn status_of(&self, disk: DiskId, address: &str) -> String {
+        match self.responses.get(address) {
+            Some(Ok(seed)) if seed.disk != disk => {
                 "reachable, but has a different data directory".to_owned()
             }
-            Some(Ok(h)) if h.cluster_id != self.card.cluster_id => {
+            Some(Ok(seed)) if seed.cluster_id != self.membership.cluster_id => {
                 "reachable, but not a member of this cluster".to_owned()
             }
-            Some(Ok(h)) if h.lineage != self.card.lineage => {
-                let generation = h.lineage.generation;
+            Some(Ok(seed)) if seed.lineage != self.membership.lineage => {
+                let generation = seed.lineage.generation;
                 format!(
                     "reachable, but has metadata from another recovery (generation {generation})"
                 )
@@ -316,20 +326,20 @@ impl Plan {
 
     fn member(&self, disk: DiskId) -> String {
         if disk == self.me {
-            let node = self.card.node_id;
+            let node = self.membership.node_id;
             return format!("broker {node} (disk {disk}): this one");
         }
-        match self.card.peers.get(&disk) {
+        match self.membership.peers.get(&disk) {
             Some((node, address)) => {
-                let said = self.said_at(disk, address);
-                format!("broker {node} (disk {disk}) at {address}: {said}")
+                let status = self.status_of(disk, address);
+                format!("broker {node} (disk {disk}) at {address}: {status}")
             }
             None => format!("disk {disk}: broker id and address unknown"),
         }
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for RecoveryPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let MembershipFile {
             cluster_id,
@@ -338,7 +348,7 @@ impl fmt::Display for Plan {
             peers,
             unfinished,
             ..
-        } = &self.card;
+        } = &self.membership;
         let EntryId { term, index } = self.last;
         let generation = lineage.generation;
         writeln!(
@@ -388,12 +398,12 @@ mod tests {
         }
     }
 
-    fn voice(disk: DiskId, lineage: Lineage) -> Voice {
-        Voice {
+    fn broker(disk: DiskId, lineage: Lineage) -> ReachableBroker {
+        ReachableBroker {
             disk,
             address: format!("{disk}:1"),
             lineage,
-            led: false,
+            has_leader: false,
         }
     }
 
@@ -409,17 +419,17 @@ mod tests {
 
     #[test]
     fn nothing_is_recovered_that_can_have_a_majority() {
-        let decide = |voters: &[&[DiskId]], heard: &[DiskId]| {
+        let decide = |voters: &[&[DiskId]], reachable: &[DiskId]| {
             let voters: Vec<_> = voters.iter().map(|v| set(v)).collect();
-            let heard: Vec<_> = heard.iter().map(|disk| voice(*disk, FIRST)).collect();
-            decide(ME, FIRST, &voters, &heard)
+            let reachable: Vec<_> = reachable.iter().map(|disk| broker(*disk, FIRST)).collect();
+            decide(ME, FIRST, &voters, &reachable)
         };
         assert_eq!(decide(&[&[1, 2, 3]], &[]), Ok(1));
-        let both = RescueRefusal::Majority("2:1".into());
+        let both = MetadataRecoveryRefusal::Majority("2:1".into());
         assert_eq!(decide(&[&[1, 2, 3]], &[2]), Err(both));
         assert_eq!(decide(&[&[1, 2, 3]], &[9]), Ok(1), "it does not vote");
         assert_eq!(decide(&[&[1, 2, 3, 4, 5]], &[2]), Ok(1));
-        let three = RescueRefusal::Majority("2:1, 3:1".into());
+        let three = MetadataRecoveryRefusal::Majority("2:1, 3:1".into());
         assert_eq!(decide(&[&[1, 2, 3, 4, 5]], &[2, 3]), Err(three));
         // This disk is a learner: whether the others can elect a leader does not depend on it.
         assert_eq!(decide(&[&[2, 3, 4]], &[2]), Ok(1));
@@ -427,33 +437,39 @@ mod tests {
         // During a change both sets of voters need a majority.
         assert_eq!(decide(&[&[1, 2, 3], &[3, 4, 5]], &[2]), Ok(1));
         assert!(decide(&[&[1, 2, 3], &[1, 2, 4]], &[2]).is_err());
-        assert_eq!(decide(&[&[1]], &[]), Err(RescueRefusal::Alone));
+        assert_eq!(
+            decide(&[&[1]], &[]),
+            Err(MetadataRecoveryRefusal::OnlyVoter)
+        );
     }
 
     #[test]
-    fn a_leader_that_anybody_hears_is_enough_to_leave_it_alone() {
-        let led = Voice {
-            led: true,
-            ..voice(9, FIRST)
+    fn a_controller_that_any_broker_reaches_prevents_a_recovery() {
+        let peer = ReachableBroker {
+            has_leader: true,
+            ..broker(9, FIRST)
         };
-        let refused = decide(ME, FIRST, &[set(&[1, 2, 3, 4, 5])], &[led]);
-        assert_eq!(refused, Err(RescueRefusal::Led("9:1".into())));
+        let refused = decide(ME, FIRST, &[set(&[1, 2, 3, 4, 5])], &[peer]);
+        assert_eq!(
+            refused,
+            Err(MetadataRecoveryRefusal::HasLeader("9:1".into()))
+        );
     }
 
     #[test]
     fn only_those_of_the_same_past_count_and_nobody_goes_behind_a_later_one() {
         let voters = [set(&[1, 2, 3])];
-        let decide = |ours, heard: &[Voice]| decide(ME, ours, &voters, heard);
+        let decide = |ours, reachable: &[ReachableBroker]| decide(ME, ours, &voters, reachable);
         let (once, other) = (lineage(1, 1), lineage(1, 2));
         // Brokers of the earlier lineage do not count.
-        let before = [voice(2, FIRST), voice(3, FIRST)];
+        let before = [broker(2, FIRST), broker(3, FIRST)];
         assert_eq!(decide(once, &before), Ok(2));
-        let later = RescueRefusal::MetadataSuperseded {
+        let later = MetadataRecoveryRefusal::MetadataSuperseded {
             address: "2:1".into(),
             theirs: 1,
             ours: 0,
         };
-        assert_eq!(decide(FIRST, &[voice(2, other)]), Err(later));
+        assert_eq!(decide(FIRST, &[broker(2, other)]), Err(later));
     }
 
     /// A disk with a metadata log, and a card in which a recovery has begun of a group of three.
@@ -461,12 +477,12 @@ mod tests {
         let options = disk_options();
         let disk = Disk::open(Arc::new(RealFs), dir, options, &|_| {}).unwrap();
         let log = disk.open_log(METADATA_LOG, LogOptions::default()).unwrap();
-        let (tell, told) = tokio::sync::oneshot::channel();
-        let done = Box::new(move |result: std::io::Result<()>| tell.send(result).unwrap());
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let done = Box::new(move |result: std::io::Result<()>| sender.send(result).unwrap());
         log.append(records(3, 0..10), done).unwrap();
-        told.await.unwrap().unwrap();
+        receiver.await.unwrap().unwrap();
         let me = disk_id(disk.identity().id);
-        let card = MembershipFile {
+        let membership = MembershipFile {
             cluster_id: "c".into(),
             node_id: 2,
             address: None,
@@ -477,7 +493,7 @@ mod tests {
                 voters: vec![set(&[me, 7, 8])],
             }),
         };
-        card.write(&DataDir::local(dir)).unwrap();
+        membership.write(&DataDir::local(dir)).unwrap();
         disk
     }
 
@@ -485,29 +501,34 @@ mod tests {
     async fn what_was_interrupted_is_done_again_and_then_over() {
         let dir = tempfile::tempdir().unwrap();
         let disk = interrupted(dir.path()).await;
-        let rescue = Rescue::plan(dir.path(), &disk, &[], &Connector::default())
+        let recovery = MetadataRecovery::plan(dir.path(), &disk, &[], &Connector::default())
             .await
             .unwrap();
-        let shown = rescue.show().to_string();
+        let shown = recovery.summary().to_string();
         for part in ["not finished", "term 3, index 9", "disk 7", "broker 2"] {
             assert!(shown.contains(part), "{shown}");
         }
-        let lineage = rescue.carry_out(dir.path()).await.unwrap();
+        let lineage = recovery.execute(dir.path()).await.unwrap();
         let me = disk_id(disk.identity().id);
         assert_eq!((lineage.generation, lineage.survivor), (1, me));
-        assert!(lineage.term >= 3 + TERMS_APART);
-        let card = MembershipFile::read(&DataDir::local(dir.path()))
+        assert!(lineage.term >= 3 + TERM_GAP);
+        let membership = MembershipFile::read(&DataDir::local(dir.path()))
             .unwrap()
             .unwrap();
-        assert_eq!((card.lineage, card.unfinished), (lineage, None));
-        let over = Rescue::plan(dir.path(), &disk, &[], &Connector::default())
+        assert_eq!((membership.lineage, membership.unfinished), (lineage, None));
+        let over = MetadataRecovery::plan(dir.path(), &disk, &[], &Connector::default())
             .await
             .unwrap();
-        assert_eq!(over.show().refusal(), Some(&RescueRefusal::Alone));
-        let refused = over.carry_out(dir.path()).await;
+        assert_eq!(
+            over.summary().refusal(),
+            Some(&MetadataRecoveryRefusal::OnlyVoter)
+        );
+        let refused = over.execute(dir.path()).await;
         assert!(matches!(
             refused,
-            Err(RescueError::Refused(RescueRefusal::Alone))
+            Err(MetadataRecoveryError::Refused(
+                MetadataRecoveryRefusal::OnlyVoter
+            ))
         ));
     }
 
@@ -516,20 +537,23 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = interrupted(dir.path()).await;
         disk.delete_log(METADATA_LOG).unwrap();
-        let empty = Rescue::plan(dir.path(), &disk, &[], &Connector::default()).await;
-        assert!(matches!(empty, Err(RescueError::Empty)));
+        let empty = MetadataRecovery::plan(dir.path(), &disk, &[], &Connector::default()).await;
+        assert!(matches!(empty, Err(MetadataRecoveryError::Empty)));
         std::fs::remove_file(dir.path().join("cluster.json")).unwrap();
-        let stranger = Rescue::plan(dir.path(), &disk, &[], &Connector::default()).await;
-        assert!(matches!(stranger, Err(RescueError::NoCard(_))));
+        let stranger = MetadataRecovery::plan(dir.path(), &disk, &[], &Connector::default()).await;
+        assert!(matches!(
+            stranger,
+            Err(MetadataRecoveryError::NoMembershipFile(_))
+        ));
     }
 
     #[test]
     fn one_of_two_that_were_recovered_apart_can_be_put_before_the_other() {
         let (ours, theirs) = (lineage(1, 1), lineage(1, 2));
-        let led = Voice {
-            led: true,
-            ..voice(2, theirs)
+        let peer = ReachableBroker {
+            has_leader: true,
+            ..broker(2, theirs)
         };
-        assert_eq!(decide(ME, ours, &[set(&[1])], &[led]), Ok(2));
+        assert_eq!(decide(ME, ours, &[set(&[1])], &[peer]), Ok(2));
     }
 }

@@ -5,13 +5,13 @@
 //! reconciler carries it out, after a crash too.
 //! Not here: the decision (`rules`), what disks do (`generations`), asking the others (`operator`).
 
-use super::rules::{Choice, Held};
+use super::rules::{ReplicaReport, SurvivorChoice};
 use crate::command_error::CommandError;
 use crate::data_dir::DataDir;
 use crate::leaders::table::LeaderTable;
 use crate::liveness::BrokerLiveness;
-use crate::metadata::command::{Command, Forced, Recovery, Refusal, TopicId};
-use crate::metadata::recoveries::TERMS_APART;
+use crate::metadata::command::{Command, ForcedRecovery, Recovery, Refusal, TopicId};
+use crate::metadata::recoveries::TERM_GAP;
 use crate::metadata::state::Topic;
 use crate::metadata_client::MetadataClient;
 use crate::reassignment::rebalance;
@@ -26,7 +26,7 @@ use std::time::Duration;
 use tracing::warn;
 
 /// How long an answer waits until the survivor leads. The recovery goes on after that.
-const LED_PATIENCE: Duration = Duration::from_secs(15);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 const BACKUP_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -39,17 +39,17 @@ pub enum RecoverError {
     )]
     NoMetadata { voters: Vec<i32> },
     #[error("the partition was recovered meanwhile, by another command")]
-    Meanwhile,
+    AlreadyRecovered,
     #[error("{0}")]
     Unavailable(String),
 }
 
 /// A decision that is in the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Decided {
+pub struct RecoveryOutcome {
     pub generation: u32,
     /// The survivor leads already.
-    pub led: bool,
+    pub has_leader: bool,
 }
 
 /// Recovers partitions that have lost their majority for good.
@@ -65,38 +65,38 @@ pub struct PartitionRecovery {
 
 impl PartitionRecovery {
     /// What this broker's disk has of a partition.
-    pub fn local_replica(&self, topic: &Uuid, index: i32) -> Held {
+    pub fn local_replica(&self, topic: &Uuid, index: i32) -> ReplicaReport {
         let key = LogKey {
             topic: topic.to_bytes(),
             partition: index as u32,
         };
-        let mut held = Held {
+        let mut report = ReplicaReport {
             node: self.metadata.node_id(),
             disk: self.metadata.disk(),
-            ..Held::default()
+            ..ReplicaReport::default()
         };
         let Some(log) = self.storage.log(key) else {
-            return held;
+            return report;
         };
         let bounds = log.bounds();
-        held.last = bounds.last.map_or((0, 0), |id| (id.term, id.index));
-        held.end_offset = bounds.end_offset;
-        held.damage = log.fenced().map(|damage| damage.to_string());
+        report.last = bounds.last.map_or((0, 0), |id| (id.term, id.index));
+        report.end_offset = bounds.end_offset;
+        report.damage = log.fenced().map(|damage| damage.to_string());
         if let Some(partition) = self.registry.get(topic, index) {
-            let outlook = partition.election_state();
-            held.generation = partition.generation();
-            held.high_watermark = Some(partition.offsets().high_watermark);
-            held.term = outlook.term;
-            held.leads = partition.lease().is_active();
-            held.votes = outlook.votes && held.damage.is_none();
-            held.electorates = partition.raft().voter_sets();
-            return held;
+            let election = partition.election_state();
+            report.generation = partition.generation();
+            report.high_watermark = Some(partition.offsets().high_watermark);
+            report.term = election.term;
+            report.leads = partition.lease().is_active();
+            report.votes = election.votes && report.damage.is_none();
+            report.voter_sets = partition.raft().voter_sets();
+            return report;
         }
-        match generations::noted(&self.data_dir, key) {
-            Ok(era) => held.generation = era.generation,
-            Err(error) => held.damage = Some(error.to_string()),
+        match generations::stored_generation(&self.data_dir, key) {
+            Ok(start) => report.generation = start.generation,
+            Err(error) => report.damage = Some(error.to_string()),
         }
-        held
+        report
     }
 
     /// The brokers that should have a partition after it is recovered from one of them.
@@ -121,12 +121,12 @@ impl PartitionRecovery {
     /// # Errors
     /// If nobody leads the metadata group.
     pub fn check_metadata_quorum(&self) -> Result<(), RecoverError> {
-        let led = self
+        let has_leader = self
             .metadata
             .controller_id()
             .is_some_and(|node| self.liveness.is_alive(node));
         // A leader whose followers have just gone does not know yet that it cannot commit anything.
-        if led
+        if has_leader
             && self
                 .metadata
                 .group
@@ -151,9 +151,9 @@ impl PartitionRecovery {
         &'a self,
         topic: &'a Topic,
         index: i32,
-        choice: Choice,
+        choice: SurvivorChoice,
         target: Vec<i32>,
-    ) -> BoxFuture<'a, Result<Decided, RecoverError>> {
+    ) -> BoxFuture<'a, Result<RecoveryOutcome, RecoverError>> {
         Box::pin(async move {
             let generation = self.metadata.view().next_generation(topic, index);
             let manifest = self.manifest_to_adopt(topic, index).await?;
@@ -165,14 +165,14 @@ impl PartitionRecovery {
                 survivor: choice.survivor,
                 term: choice
                     .term
-                    .max(uploaded_term.map_or(0, |term| term + TERMS_APART)),
+                    .max(uploaded_term.map_or(0, |term| term + TERM_GAP)),
                 manifest: manifest.map(|manifest| Manifest {
                     generation,
                     ..manifest
                 }),
                 is_restore: false,
             };
-            let forced = Forced {
+            let forced = ForcedRecovery {
                 topic: TopicId(topic.id),
                 partition: index,
                 recovery,
@@ -181,7 +181,7 @@ impl PartitionRecovery {
             match self.metadata.propose(Command::Recover(forced)).await {
                 Ok(()) => {}
                 Err(CommandError::Refused(Refusal::Recovered { .. })) => {
-                    return Err(RecoverError::Meanwhile);
+                    return Err(RecoverError::AlreadyRecovered);
                 }
                 Err(error) => return Err(RecoverError::Unavailable(error.to_string())),
             }
@@ -192,9 +192,12 @@ impl PartitionRecovery {
                 survivor = choice.node,
                 "an operator recovers a partition by force from one replica"
             );
-            let led = self.is_led_in(&topic.id, index, generation);
-            let led = tokio::time::timeout(LED_PATIENCE, led).await.is_ok();
-            Ok(Decided { generation, led })
+            let elected = self.await_leader(&topic.id, index, generation);
+            let has_leader = tokio::time::timeout(LEADER_TIMEOUT, elected).await.is_ok();
+            Ok(RecoveryOutcome {
+                generation,
+                has_leader,
+            })
         })
     }
 
@@ -269,13 +272,13 @@ impl PartitionRecovery {
         })
     }
 
-    async fn is_led_in(&self, topic: &Uuid, index: i32, generation: u32) {
-        let mut heard = self.leaders.watch();
+    async fn await_leader(&self, topic: &Uuid, index: i32, generation: u32) {
+        let mut claims = self.leaders.watch();
         loop {
-            heard.mark_unchanged();
+            claims.mark_unchanged();
             let claim = self.leaders.get(topic, index);
-            let led = claim.is_some_and(|c| c.generation >= generation);
-            if led || heard.changed().await.is_err() {
+            let has_leader = claim.is_some_and(|c| c.generation >= generation);
+            if has_leader || claims.changed().await.is_err() {
                 return;
             }
         }

@@ -14,7 +14,7 @@ const FETCH_AFTER_CHECKS: u64 = 2;
 const STALE_AFTER_CHECKS: u64 = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Verdict {
+pub(super) enum Freshness {
     Serve,
     /// Keep serving, and fetch the metadata from a peer.
     Fetch,
@@ -31,7 +31,7 @@ pub(super) struct MetadataLag {
 
 impl MetadataLag {
     /// One check. `reported` is the highest index that a peer reports now.
-    pub fn check(&mut self, applied: u64, reported: u64) -> Verdict {
+    pub fn check(&mut self, applied: u64, reported: u64) -> Freshness {
         self.checks += 1;
         if self.missing.back().is_none_or(|(last, _)| reported > *last) {
             self.missing.push_back((reported, self.checks));
@@ -42,9 +42,9 @@ impl MetadataLag {
             self.missing.pop_front();
         }
         match self.waited(0) {
-            STALE_AFTER_CHECKS.. => Verdict::Stale,
-            FETCH_AFTER_CHECKS.. => Verdict::Fetch,
-            _ => Verdict::Serve,
+            STALE_AFTER_CHECKS.. => Freshness::Stale,
+            FETCH_AFTER_CHECKS.. => Freshness::Fetch,
+            _ => Freshness::Serve,
         }
     }
 
@@ -67,24 +67,24 @@ mod tests {
     #[test]
     fn a_broker_that_follows_closely_never_fetches() {
         let mut lag = MetadataLag::default();
-        assert!((1..100).all(|index| lag.check(index - 1, index) == Verdict::Serve));
+        assert!((1..100).all(|index| lag.check(index - 1, index) == Freshness::Serve));
     }
 
     #[test]
     fn a_missing_change_is_remembered_after_its_reporter_is_gone() {
         let mut lag = MetadataLag::default();
-        assert_eq!(lag.check(4, 5), Verdict::Serve);
-        let verdicts = Vec::from_iter((0..STALE_AFTER_CHECKS).map(|_| lag.check(4, 0)));
-        assert_eq!(verdicts[..2], [Verdict::Serve, Verdict::Fetch]);
-        assert_eq!(verdicts[10..], [Verdict::Fetch, Verdict::Stale]);
-        assert_eq!(lag.check(5, 0), Verdict::Serve);
+        assert_eq!(lag.check(4, 5), Freshness::Serve);
+        let results = Vec::from_iter((0..STALE_AFTER_CHECKS).map(|_| lag.check(4, 0)));
+        assert_eq!(results[..2], [Freshness::Serve, Freshness::Fetch]);
+        assert_eq!(results[10..], [Freshness::Fetch, Freshness::Stale]);
+        assert_eq!(lag.check(5, 0), Freshness::Serve);
     }
 
     #[test]
     fn progress_that_stays_behind_is_stale_and_takes_bounded_memory() {
         let mut lag = MetadataLag::default();
         let last = (0..1_000).map(|check| lag.check(check, check + 100)).last();
-        assert_eq!(last, Some(Verdict::Stale));
+        assert_eq!(last, Some(Freshness::Stale));
         assert!(lag.missing.len() as u64 <= STALE_AFTER_CHECKS + 1);
     }
 }

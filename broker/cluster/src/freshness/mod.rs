@@ -12,7 +12,7 @@ mod lag;
 use crate::metadata_client::MetadataClient;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
-use lag::{CHECK_INTERVAL, MetadataLag, Verdict};
+use lag::{CHECK_INTERVAL, Freshness, MetadataLag};
 use logd_base::blocking::run_blocking;
 use logd_base::metrics;
 use logd_proto::rpc::peer::envelope::Body;
@@ -84,22 +84,22 @@ impl MetadataFreshness {
             let applied = shown.max(members.applied);
             let reports = detector.metadata_indexes();
             let newest = reports.iter().map(|(_, index)| *index).max();
-            let verdict = lag.check(applied, newest.unwrap_or(0));
-            self.set_stale(verdict == Verdict::Stale, applied);
+            let freshness = lag.check(applied, newest.unwrap_or(0));
+            self.set_stale(freshness == Freshness::Stale, applied);
 
-            let is_heard = |disk: &&DiskId| {
+            let is_reachable = |disk: &&DiskId| {
                 **disk == self.metadata.disk() || reports.iter().any(|(peer, _)| peer == *disk)
             };
             let has_majority =
-                members.voters.iter().filter(is_heard).count() * 2 > members.voters.len();
-            if has_majority && verdict < Verdict::Stale {
+                members.voters.iter().filter(is_reachable).count() * 2 > members.voters.len();
+            if has_majority && freshness < Freshness::Stale {
                 confirmed = Instant::now()
                     .checked_sub(lag.duration())
                     .unwrap_or(confirmed);
             }
             metrics::set_metadata_age(confirmed.elapsed());
 
-            if verdict >= Verdict::Fetch && fetch.is_terminated() {
+            if freshness >= Freshness::Fetch && fetch.is_terminated() {
                 let has_newer =
                     |(disk, index): &&(DiskId, u64)| *index > applied && detector.is_alive(*disk);
                 let sources = Vec::from_iter(reports.iter().filter(has_newer));

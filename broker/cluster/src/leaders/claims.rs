@@ -53,7 +53,7 @@ impl ClaimQueue {
     }
 
     /// Includes these partitions in the next periodic check.
-    pub(super) fn note_writes(&self, partitions: impl IntoIterator<Item = (Uuid, i32)>) {
+    pub(super) fn record_writes(&self, partitions: impl IntoIterator<Item = (Uuid, i32)>) {
         self.written.lock().extend(partitions);
     }
 }
@@ -99,7 +99,7 @@ impl LeadershipManager {
                 let key = (partition.topic_id(), partition.index());
                 match self.claim(&partition) {
                     Recheck::Idle => {}
-                    Recheck::Periodically => queue.note_writes([key]),
+                    Recheck::Periodically => queue.record_writes([key]),
                     Recheck::Soon => drop(catching_up.insert(key)),
                 }
             }
@@ -147,7 +147,7 @@ impl LeadershipManager {
             voters: members.voters.iter().copied().collect(),
             in_sync: members.voters.iter().copied().filter(is_in_sync).collect(),
             learners: members.learners.iter().copied().collect(),
-            settled_at: members.stable_membership_version(),
+            membership_version: members.stable_membership_version(),
         };
         self.leaders
             .claim(partition.topic_id(), partition.index(), claim);

@@ -55,7 +55,7 @@ impl SyncLatencies {
     }
 
     /// A sync is overdue. That alone makes the disk slow for a while.
-    fn note_stall(&self) {
+    fn record_stall(&self) {
         *self.stalled_at.lock() = Some(Instant::now());
     }
 
@@ -121,7 +121,7 @@ pub async fn monitor_stalled_disk(
             detector.suspend_heartbeats(false);
             continue;
         }
-        syncs.note_stall();
+        syncs.record_stall();
         let peers: Vec<_> = detector
             .states()
             .keys()

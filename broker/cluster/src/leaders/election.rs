@@ -89,8 +89,8 @@ pub fn handle_pre_vote(
         }
         // A broker that asks does not lead, whatever was known before.
         partition.raft().on_leader_gone(request.disk);
-        let outlook = partition.election_state();
-        if outlook.leads {
+        let election = partition.election_state();
+        if election.leads {
             // A leader that reaches no majority must not prevent the election of its successor.
             if !partition.lease().reaches_majority() {
                 return None;
@@ -104,11 +104,11 @@ pub fn handle_pre_vote(
             });
             return Some(rpc::Outlook {
                 led: true,
-                term: outlook.term,
+                term: election.term,
                 ..rpc::Outlook::default()
             });
         }
-        let led = outlook
+        let led = election
             .leader
             .is_some_and(|leader| detector.has_heartbeat_from(leader));
         if !led {
@@ -120,23 +120,23 @@ pub fn handle_pre_vote(
         }
         // Set for an empty log too, to distinguish this answer from the default.
         let last = Some(rpc::LogId {
-            term: outlook.last.0,
-            index: outlook.last.1,
+            term: election.last.0,
+            index: election.last.1,
         });
         Some(rpc::Outlook {
-            votes: may_vote && (outlook.votes || partition.may_bootstrap()),
+            votes: may_vote && (election.votes || partition.may_bootstrap()),
             led,
-            term: outlook.term,
+            term: election.term,
             last,
-            fresh: outlook.fresh,
+            fresh: election.fresh,
         })
     };
-    let outlooks = request
+    let responses = request
         .groups
         .iter()
         .map(|g| respond(g).unwrap_or_default());
     rpc::Outlooks {
-        outlooks: outlooks.collect(),
+        outlooks: responses.collect(),
     }
 }
 
@@ -220,7 +220,7 @@ impl ElectionTask {
         let (mut peers_changed, mut is_repetition) = (false, false);
         loop {
             let now = peer_states.borrow_and_update().clone();
-            self.note_restarts(&now, &mut starts);
+            self.detect_restarts(&now, &mut starts);
             let silent = silence.update(&now, detector);
             let mut leaderless = self.leaderless_replicas(&now, &silent).await;
             let keys: BTreeSet<_> = leaderless
@@ -278,7 +278,7 @@ impl ElectionTask {
     }
 
     /// A process that has restarted leads nothing that it led before.
-    fn note_restarts(&self, now: &PeerStates, starts: &mut BTreeMap<DiskId, u64>) {
+    fn detect_restarts(&self, now: &PeerStates, starts: &mut BTreeMap<DiskId, u64>) {
         for (disk, peer_state) in now {
             let PeerState::Alive { start, .. } = peer_state else {
                 continue;
@@ -382,8 +382,8 @@ impl ElectionTask {
                 tokio::spawn(campaign(replica.clone(), permits.clone()));
             }
         }
-        let mut outlooks = responses.iter().flat_map(|(_, all)| &all.outlooks);
-        outlooks.any(|outlook| outlook.led && outlook.last.is_some())
+        let mut replies = responses.iter().flat_map(|(_, all)| &all.outlooks);
+        replies.any(|r| r.led && r.last.is_some())
     }
 }
 

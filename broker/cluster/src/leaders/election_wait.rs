@@ -50,7 +50,7 @@ fn awaits_election(
     is_alive: impl Fn(i32) -> bool,
 ) -> bool {
     let is_connected = |node| is_alive(node) && !disconnected.contains(&node);
-    disconnected.contains(&claim.node) && claim.may_be_led(view, is_connected)
+    disconnected.contains(&claim.node) && claim.has_live_majority(view, is_connected)
 }
 
 #[cfg(test)]
@@ -81,7 +81,7 @@ mod tests {
                 voters: voters.to_vec(),
                 in_sync: voters.to_vec(),
                 learners: Vec::new(),
-                settled_at: 1,
+                membership_version: 1,
             };
             awaits_election(&claim, &view, &[3].into(), |n| !dead.contains(&n))
         };

@@ -86,18 +86,18 @@ impl LeadershipManager {
         }
     }
 
-    /// Waits for a leader's claim that `is_wanted`.
+    /// Waits for a leader's claim that `accepts`.
     pub(super) async fn announced_leader(
         &self,
         topic: &Uuid,
         index: i32,
-        is_wanted: impl Fn(&Claim) -> bool,
+        accepts: impl Fn(&Claim) -> bool,
     ) -> Option<Claim> {
         let mut claims = self.leaders.watch();
         let announced = async {
             loop {
                 let claim = self.leaders.get(topic, index);
-                if let Some(claim) = claim.filter(&is_wanted) {
+                if let Some(claim) = claim.filter(&accepts) {
                     return Some(claim);
                 }
                 claims.changed().await.ok()?;

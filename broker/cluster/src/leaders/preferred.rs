@@ -59,7 +59,7 @@ impl PreferredLeaderChecks {
     }
 
     /// Only the search for work gets rarer with the number of replicas. Otherwise the return would take quadratic time.
-    pub fn note_transfer(&mut self, now: Instant) {
+    pub fn record_transfer(&mut self, now: Instant) {
         self.next = self.next.min(now + CHECK_INTERVAL);
     }
 }

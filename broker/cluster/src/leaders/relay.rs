@@ -54,7 +54,7 @@ impl LeadershipManager {
         let node_id = view.node_of(leader)?;
         let request = Body::ClaimsRequest(rpc::ClaimsRequest { node_id });
         if let Body::Leaders(claims) = self.peers.request(source, request, TIMEOUT).await.ok()? {
-            self.leaders.note_relayed(claims);
+            self.leaders.record_relayed(claims);
         }
         Some(())
     }

@@ -23,9 +23,9 @@ pub enum ElectError {
     #[error("the partition has no leader to transfer leadership from")]
     NoLeader,
     #[error("broker {node} is not reachable, or has no in-sync replica")]
-    Away { node: i32 },
+    Unreachable { node: i32 },
     #[error("the leadership transfer failed: {0}")]
-    NotTaken(String),
+    TransferFailed(String),
     #[error(
         "unclean elections are not supported: electing a leader requires a majority of the replicas. If the \
          majority is permanently lost, use `logctl partition recover`"
@@ -68,11 +68,11 @@ impl LeadershipManager {
             if claim.node == to {
                 return Err(ElectError::NotNeeded);
             }
-            let away = ElectError::Away { node: to };
+            let unreachable = ElectError::Unreachable { node: to };
             let transferee = view.brokers.get(&to).map(|b| b.replica);
             let transferee =
                 transferee.filter(|h| claim.voters.contains(h) && self.liveness.is_disk_alive(*h));
-            let transferee = transferee.ok_or(away)?;
+            let transferee = transferee.ok_or(unreachable)?;
             let leader = view.brokers.get(&claim.node).ok_or(ElectError::NoLeader)?;
             let request = rpc::HandOver {
                 topic_id: Bytes::copy_from_slice(topic.as_bytes()),
@@ -94,10 +94,10 @@ impl LeadershipManager {
                     Err(error) => Err(error.to_string()),
                 }
             };
-            result.map_err(ElectError::NotTaken)?;
+            result.map_err(ElectError::TransferFailed)?;
             let is_successor = |next: &Claim| next.node != claim.node;
             match self.announced_leader(topic, index, is_successor).await {
-                Some(Claim { node, .. }) if node != to => Err(ElectError::NotTaken(format!(
+                Some(Claim { node, .. }) if node != to => Err(ElectError::TransferFailed(format!(
                     "broker {node} was elected instead; try again"
                 ))),
                 _ => Ok(()),

@@ -38,7 +38,7 @@ struct ShutdownProgress {
 }
 
 impl ShutdownProgress {
-    fn note(&mut self, outcome: Result<(), TransferError>) {
+    fn record(&mut self, outcome: Result<(), TransferError>) {
         if let Err(TransferError::Stopping(peer)) = outcome {
             self.stopping.insert(peer);
         }
@@ -158,7 +158,7 @@ impl LeadershipManager {
                 excluded.lock().insert(follower);
                 *progress.timeouts.entry(key).or_default() += 1;
             }
-            progress.note(outcome);
+            progress.record(outcome);
         }
     }
 
@@ -172,7 +172,7 @@ impl LeadershipManager {
             .transfer_controller(TransferReason::Shutdown, is_allowed)
             .await;
         let may_retry = !matches!(outcome, Err(TransferError::NoCandidate));
-        progress.note(outcome);
+        progress.record(outcome);
         may_retry && self.metadata.group.is_serving()
     }
 }

@@ -28,7 +28,7 @@ pub async fn monitor_stalled_writes(
         let now = Instant::now();
         stalls.expire_resignations(now);
         let mut keys = registry.take_active();
-        claims.note_writes(keys.iter().copied());
+        claims.record_writes(keys.iter().copied());
         keys.extend(stalls.waiting());
         for key in keys {
             let Some(partition) = registry.get(&key.0, key.1) else {

@@ -50,7 +50,7 @@ pub struct Claim {
     pub learners: Vec<DiskId>,
     /// One more than the index of the committed entry that names the members; 0 while they are
     /// being changed.
-    pub settled_at: u64,
+    pub membership_version: u64,
 }
 
 impl Claim {
@@ -62,7 +62,7 @@ impl Claim {
 
     /// Whether a majority of the voters are alive. Otherwise the group has no leader, whatever the last claim
     /// says. An unregistered disk does not count.
-    pub fn may_be_led(&self, view: &ClusterState, live: impl Fn(i32) -> bool) -> bool {
+    pub fn has_live_majority(&self, view: &ClusterState, live: impl Fn(i32) -> bool) -> bool {
         let voting = |disk: &&DiskId| view.node_of(**disk).is_some_and(&live);
         self.voters.iter().filter(voting).count() * 2 > self.voters.len()
     }
@@ -82,11 +82,11 @@ impl Claim {
     ) -> bool {
         !self.is_superseded(view, topic, index)
             && is_alive(self.node)
-            && self.may_be_led(view, is_alive)
+            && self.has_live_majority(view, is_alive)
     }
 
     /// True if each of the brokers that should hold the partition keeps up with its leader.
-    pub fn is_kept_by(&self, view: &ClusterState, nodes: &[i32]) -> bool {
+    pub fn is_in_sync_on(&self, view: &ClusterState, nodes: &[i32]) -> bool {
         nodes.iter().all(|node| {
             let disk = view.brokers.get(node).map(|b| b.replica);
             disk.is_some_and(|d| self.in_sync.contains(&d))
@@ -240,12 +240,12 @@ impl LeaderTable {
     }
 
     /// Notes what another broker says that it leads.
-    pub fn note(&self, leaders: rpc::Leaders) {
+    pub fn record(&self, leaders: rpc::Leaders) {
         self.merge(leaders, |known, claim| known.epoch() <= claim.epoch());
     }
 
     /// Notes claims that a third broker passes on. Within one term they may be older than the known ones.
-    pub fn note_relayed(&self, leaders: rpc::Leaders) {
+    pub fn record_relayed(&self, leaders: rpc::Leaders) {
         self.merge(leaders, |known, claim| known.epoch() < claim.epoch());
     }
 
@@ -270,7 +270,7 @@ impl LeaderTable {
                     voters: leader.voters,
                     in_sync: leader.in_sync,
                     learners: leader.learners,
-                    settled_at: leader.settled_at,
+                    membership_version: leader.settled_at,
                 };
                 let known = table.get(&key);
                 if known.is_none_or(|known| replaces(known, &claim)) {
@@ -326,7 +326,7 @@ impl LeaderTable {
                 voters: claim.voters.clone(),
                 in_sync: claim.in_sync.clone(),
                 learners: claim.learners.clone(),
-                settled_at: claim.settled_at,
+                settled_at: claim.membership_version,
             })
         });
         (ours.collect(), table.last_change)
@@ -484,7 +484,7 @@ mod tests {
             voters: vec![1, 2, 3],
             in_sync: vec![1, 2, 3],
             learners: vec![],
-            settled_at: 1,
+            membership_version: 1,
         }
     }
 
@@ -492,7 +492,7 @@ mod tests {
         Uuid::from_bytes([7; 16])
     }
 
-    fn said(term: u64, node: i32) -> rpc::Leaders {
+    fn announcement(term: u64, node: i32) -> rpc::Leaders {
         rpc::Leaders {
             leaders: vec![rpc::Leader {
                 topic_id: Bytes::copy_from_slice(topic().as_bytes()),
@@ -507,8 +507,8 @@ mod tests {
     #[test]
     fn the_higher_term_wins_in_any_order() {
         let leaders = LeaderTable::default();
-        leaders.note(said(5, 2));
-        leaders.note(said(4, 3));
+        leaders.record(announcement(5, 2));
+        leaders.record(announcement(4, 3));
         leaders.claim(topic(), 0, claim(3, 1));
         assert_eq!(
             leaders.get(&topic(), 0).map(|c| (c.term, c.node)),
@@ -526,16 +526,16 @@ mod tests {
             ..claim(7, 1)
         };
         leaders.claim(topic(), 0, recovered);
-        leaders.note(said(9_000, 2));
+        leaders.record(announcement(9_000, 2));
         assert_eq!(leaders.get(&topic(), 0).map(|c| c.node), Some(1));
     }
 
     #[test]
-    fn a_peer_is_told_everything_once_and_then_what_changed() {
+    fn a_peer_is_sent_all_claims_once_and_then_the_changes() {
         let leaders = LeaderTable::default();
         leaders.claim(topic(), 0, claim(1, 1));
         leaders.claim(topic(), 1, claim(1, 1));
-        leaders.note(rpc::Leaders::default());
+        leaders.record(rpc::Leaders::default());
         let (claims, at) = leaders.claims_since(1, 0);
         assert_eq!(claims.len(), 2);
         leaders.claim(topic(), 1, claim(2, 1));
@@ -553,7 +553,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_peer_delays_no_other() {
         const SLOW: DiskId = 2;
-        const DEAF: DiskId = 3;
+        const REFUSING: DiskId = 3;
         const QUICK: DiskId = 4;
         let alive = PeerState::Alive {
             connection: 1,
@@ -561,33 +561,36 @@ mod tests {
             features: 1,
             encrypted: false,
         };
-        let all = [SLOW, DEAF, QUICK].map(|disk| (disk, alive.clone()));
-        let (_standings, peer_states) = watch::channel(PeerStates::from(all));
-        let (updated, mut hears) = tokio::sync::mpsc::unbounded_channel();
+        let all = [SLOW, REFUSING, QUICK].map(|disk| (disk, alive.clone()));
+        let (_sender, peer_states) = watch::channel(PeerStates::from(all));
+        let (updated, mut received) = tokio::sync::mpsc::unbounded_channel();
         let refused = std::sync::atomic::AtomicBool::new(false);
         let (updated, refused) = (&updated, &refused);
         let send = |disk: DiskId, body: Body| async move {
-            let Body::Leaders(said) = body else {
+            let Body::Leaders(sent) = body else {
                 return false;
             };
             if disk == SLOW {
                 std::future::pending::<()>().await;
             }
-            if disk == DEAF && !refused.swap(true, std::sync::atomic::Ordering::Relaxed) {
+            if disk == REFUSING && !refused.swap(true, std::sync::atomic::Ordering::Relaxed) {
                 return false;
             }
-            updated.send((disk, said.leaders.len())).is_ok()
+            updated.send((disk, sent.leaders.len())).is_ok()
         };
         let leaders = LeaderTable::default();
         leaders.claim(topic(), 0, claim(1, 1));
         let sent = async {
-            assert_eq!(hears.recv().await, Some((QUICK, 1)));
+            assert_eq!(received.recv().await, Some((QUICK, 1)));
             leaders.claim(topic(), 1, claim(1, 1));
-            assert_eq!(hears.recv().await, Some((QUICK, 1)), "only what is new");
-            assert_eq!(hears.recv().await, Some((DEAF, 2)), "everything");
+            assert_eq!(received.recv().await, Some((QUICK, 1)), "only what is new");
+            assert_eq!(received.recv().await, Some((REFUSING, 2)), "everything");
             leaders.claim(topic(), 2, claim(1, 1));
-            let last = BTreeSet::from([hears.recv().await, hears.recv().await]);
-            assert_eq!(last, BTreeSet::from([Some((DEAF, 1)), Some((QUICK, 1))]));
+            let last = BTreeSet::from([received.recv().await, received.recv().await]);
+            assert_eq!(
+                last,
+                BTreeSet::from([Some((REFUSING, 1)), Some((QUICK, 1))])
+            );
         };
         tokio::select! {
             biased;
@@ -607,11 +610,11 @@ mod tests {
             leaders.retain_topics(topics, now);
             leaders.get(&topic(), 0).is_some()
         };
-        leaders.note(said(5, 2));
+        leaders.record(announcement(5, 2));
         assert!(is_kept(&without, start) && is_kept(&without, start) && is_kept(&with, start));
         assert!(!is_kept(&without, start), "the topic is deleted");
 
-        leaders.note(said(6, 2));
+        leaders.record(announcement(6, 2));
         assert!(
             is_kept(&without, start),
             "a late claim looks like an early one"
@@ -622,7 +625,7 @@ mod tests {
     #[test]
     fn only_own_claims_are_published() {
         let leaders = LeaderTable::default();
-        leaders.note(said(5, 2));
+        leaders.record(announcement(5, 2));
         assert!(leaders.claims_since(1, 0).0.is_empty());
     }
 }

@@ -10,7 +10,7 @@ use super::policy::transfer::{
     Choice, Follower, ProbePhase, Readiness, TransferReason, choose_successor, rank_successors,
 };
 use super::probe::{LedGroup, PROBE_TIMEOUT};
-use crate::metadata::command::Duty;
+use crate::metadata::command::LifecycleState;
 use crate::metadata::machine::METADATA_TOPIC;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -155,7 +155,7 @@ impl LeadershipManager {
             health: self.detector.health(disk),
             is_draining: view
                 .node_of(disk)
-                .is_some_and(|node| view.duty(node) != Duty::Active),
+                .is_some_and(|node| view.lifecycle(node) != LifecycleState::Active),
             is_caught_up: members.is_caught_up(disk),
             preference: preference
                 .iter()

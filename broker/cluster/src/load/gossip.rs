@@ -53,7 +53,7 @@ struct Arrivals(HashMap<ChitchatId, Instant>);
 
 impl Arrivals {
     /// Notes an arrival, and returns whether the sample counts as new.
-    fn note(&mut self, origin: &ChitchatId) -> bool {
+    fn record(&mut self, origin: &ChitchatId) -> bool {
         let now = Instant::now();
         let previous = self.0.insert(origin.clone(), now);
         previous.is_some_and(|at| now - at < SAMPLE_GAP_MAX)
@@ -121,7 +121,7 @@ impl Gossiper {
         let (table, own_disk) = (self.table.clone(), self.disk);
         move |event: KeyChangeEvent| {
             // The event's key is what follows `KEY`; newer builds may set such keys.
-            if !event.key.is_empty() || !arrivals.lock().note(event.node) {
+            if !event.key.is_empty() || !arrivals.lock().record(event.node) {
                 return;
             }
             match serde_json::from_str::<Sample>(event.value) {

@@ -48,7 +48,7 @@ fn resources(
     alive: impl Fn(i32) -> bool,
 ) -> Option<BTreeMap<i32, Resources>> {
     let nodes = state.brokers.keys().copied();
-    let candidates = nodes.filter(|node| state.takes_more(*node) && alive(*node));
+    let candidates = nodes.filter(|node| state.accepts_replicas(*node) && alive(*node));
     let resources = candidates.map(|node| {
         let load = loads.current(node)?;
         let resources = Resources {

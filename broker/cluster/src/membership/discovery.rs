@@ -15,7 +15,7 @@ use crate::identity::NOT_A_MEMBER;
 use crate::lineage::{Lineage, MetadataSuperseded};
 use crate::metadata::command::{Refusal, UNASSIGNED};
 use crate::metadata::level::FeatureLevel;
-use crate::metadata::machine::{METADATA_LOG, Outgrown};
+use crate::metadata::machine::{METADATA_LOG, UnsupportedLevel};
 use logd_base::config::start::TlsMode;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::admin;
@@ -42,7 +42,7 @@ pub enum ClusterStartError {
     #[error(transparent)]
     Group(#[from] OpenError),
     #[error(transparent)]
-    Card(#[from] MembershipFileError),
+    MembershipFile(#[from] MembershipFileError),
     #[error("the metadata log cannot be opened: {0}")]
     Log(String),
     #[error("the metadata quorum does not respond: {0}")]
@@ -54,7 +54,7 @@ pub enum ClusterStartError {
     #[error("a file in the data directory cannot be read or written: {0}")]
     DataDir(std::io::Error),
     #[error("the cluster refuses this broker: {0}")]
-    NotTakenIn(String),
+    JoinRefused(String),
     #[error(
         "the seeds belong to different clusters ({0}): node.seeds must name brokers of one cluster"
     )]
@@ -69,9 +69,9 @@ pub enum ClusterStartError {
         theirs: String,
     },
     #[error(transparent)]
-    Outgrown(#[from] Outgrown),
+    UnsupportedLevel(#[from] UnsupportedLevel),
     #[error(transparent)]
-    Surpassed(#[from] MetadataSuperseded),
+    Superseded(#[from] MetadataSuperseded),
     #[error(
         "a forced metadata recovery of this data directory is not finished: run `logd \
          recover-metadata --accept-data-loss` again, with the same settings"
@@ -194,7 +194,7 @@ async fn poll_seeds(
                         joining,
                     });
                 }
-                Err(JoinFailure::Refused(why)) => return Err(ClusterStartError::NotTakenIn(why)),
+                Err(JoinFailure::Refused(why)) => return Err(ClusterStartError::JoinRefused(why)),
                 Err(JoinFailure::DataDir(error)) => return Err(ClusterStartError::DataDir(error)),
                 Err(JoinFailure::Retriable(why)) => why,
             },

@@ -3,7 +3,7 @@
 use super::file::MembershipFile;
 use crate::data_dir::DataDir;
 use crate::leaders::table::LeaderTable;
-use crate::metadata::command::Duty;
+use crate::metadata::command::LifecycleState;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::join_all;
 use logd_base::blocking::run_blocking;
@@ -36,12 +36,12 @@ impl BrokerLifecycle {
         let mut written: Option<MembershipFile> = None;
         loop {
             view.borrow_and_update();
-            let wanted = self.metadata.peer_addresses();
-            self.peers.set(&wanted);
+            let addresses = self.metadata.peer_addresses();
+            self.peers.set(&addresses);
             let now = tokio::time::Instant::now();
             self.leaders
                 .retain_topics(&self.metadata.view().topics, now);
-            let peers = wanted
+            let peers = addresses
                 .into_iter()
                 .map(|(disk, a)| (disk, (a.node_id, a.rpc)));
             let (node_id, starts) = (self.metadata.node_id(), self.update_peer_starts());
@@ -111,7 +111,8 @@ impl BrokerLifecycle {
     /// start of its decommissioning, so it always polls the peers that answer its heartbeats and send none.
     pub(crate) async fn poll_for_removal(self: Arc<Self>) {
         loop {
-            let is_leaving = self.metadata.view().duty(self.metadata.node_id()) == Duty::Leaving;
+            let is_leaving =
+                self.metadata.view().lifecycle(self.metadata.node_id()) == LifecycleState::Leaving;
             let peers = self
                 .detector
                 .live_peers()

@@ -11,7 +11,7 @@ use crate::lineage::Lineage;
 use crate::metadata::command::{BrokerInfo, Command, Refusal, UNASSIGNED};
 use crate::metadata::machine::{Metadata, View};
 use crate::metadata_client::{MetadataClient, PROPOSAL_TIMEOUT, propose_locally};
-use crate::replicas::heal;
+use crate::replicas::rebuild;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{PeerAddress, PeerState};
 use logd_replication::raft::{
@@ -63,7 +63,7 @@ pub(crate) async fn open_metadata(
         bootstrap_voters: older.is_some().then(|| BTreeSet::from([me])),
         stamp: Arc::new(unstamped),
         timers: ElectionTimers::Own,
-        floor: heal::unreached_floor(&context.data_dir, &log)
+        floor: rebuild::unreached_floor(&context.data_dir, &log)
             .map_err(ClusterStartError::DataDir)?,
         generation: lineage.generation,
         recovery_term: lineage.term,
@@ -112,8 +112,8 @@ async fn ensure_cluster_id(
         return Ok(id.clone());
     }
     let cluster = id.clone();
-    match propose_locally(group, &Command::Found { cluster }).await {
-        Err(CommandError::Refused(Refusal::Founded(existing))) => Ok(existing),
+    match propose_locally(group, &Command::Bootstrap { cluster }).await {
+        Err(CommandError::Refused(Refusal::AlreadyBootstrapped(existing))) => Ok(existing),
         Err(CommandError::Refused(other)) => Err(ClusterStartError::Refused(other)),
         Err(CommandError::Unavailable(error)) => Err(error.into()),
         Ok(()) => {
@@ -233,8 +233,8 @@ async fn await_handshake(context: &BrokerContext) {
 
 /// Connects to the registered brokers. Until the metadata names any, those of the membership file stay.
 pub(crate) fn connect_registered(metadata: &MetadataClient, context: &BrokerContext) {
-    let wanted = metadata.peer_addresses();
-    if !wanted.is_empty() {
-        context.peers.set(&wanted);
+    let addresses = metadata.peer_addresses();
+    if !addresses.is_empty() {
+        context.peers.set(&addresses);
     }
 }

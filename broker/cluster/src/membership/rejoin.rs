@@ -15,8 +15,8 @@ use super::discovery::{
 use super::file::{MembershipFile, PendingMetadataChange};
 use crate::lineage::Lineage;
 use crate::metadata::command::Refusal;
-use crate::metadata::machine::{METADATA_LOG, Outgrown};
-use crate::replicas::heal;
+use crate::metadata::machine::{METADATA_LOG, UnsupportedLevel};
+use crate::replicas::rebuild;
 use logd_base::blocking::run_blocking;
 use logd_proto::collect::CollectBTree;
 use std::collections::BTreeSet;
@@ -147,7 +147,7 @@ fn check_same_cluster(
             });
         }
         if is_ours && seed.features > context.identity.build() {
-            return Err(ClusterStartError::Outgrown(Outgrown {
+            return Err(ClusterStartError::UnsupportedLevel(UnsupportedLevel {
                 build: context.identity.build(),
                 level: seed.features,
             }));
@@ -164,7 +164,7 @@ async fn discard_metadata(
     let deleted = run_blocking(move || disk.delete_log(METADATA_LOG)).await;
     let deleted = deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
     deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
-    heal::forget(&context.data_dir, METADATA_LOG).map_err(ClusterStartError::DataDir)?;
+    rebuild::forget(&context.data_dir, METADATA_LOG).map_err(ClusterStartError::DataDir)?;
     membership.unfinished = None;
     membership.write(&context.data_dir)?;
     let generation = membership.lineage.generation;
@@ -221,7 +221,7 @@ async fn try_rejoin(
                     joining: Default::default(),
                 }));
             }
-            Err(JoinFailure::Refused(why)) => return Err(ClusterStartError::NotTakenIn(why)),
+            Err(JoinFailure::Refused(why)) => return Err(ClusterStartError::JoinRefused(why)),
             Err(JoinFailure::DataDir(error)) => return Err(ClusterStartError::DataDir(error)),
             Err(JoinFailure::Retriable(reason)) => why = reason,
         }

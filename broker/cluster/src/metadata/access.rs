@@ -1,16 +1,16 @@
 //! Applies changes of ACLs, users, access keys and quotas, each as a whole or not at all.
 
-use super::command::{Answer, Refusal};
+use super::command::{CommandResult, Refusal};
 use super::state::ClusterState;
 use logd_base::access::{AccessKeyChange, Acl, QuotaChange, UserChange};
 use std::sync::Arc;
 
 pub use logd_proto::limits::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 
-pub(super) fn alter_acls(state: &mut ClusterState, add: Vec<Acl>, remove: &[Acl]) -> Answer {
+pub(super) fn alter_acls(state: &mut ClusterState, add: Vec<Acl>, remove: &[Acl]) -> CommandResult {
     let new = add.iter().filter(|acl| !state.acls.contains(acl)).count();
     if new > 0 && state.acls.len() + new > ACLS_MAX {
-        return Answer::Refused(Refusal::TooManyAcls);
+        return CommandResult::Refused(Refusal::TooManyAcls);
     }
     let acls = Arc::make_mut(&mut state.acls);
     for acl in remove {
@@ -19,17 +19,17 @@ pub(super) fn alter_acls(state: &mut ClusterState, add: Vec<Acl>, remove: &[Acl]
     for acl in add {
         acls.insert(acl);
     }
-    Answer::Done
+    CommandResult::Done
 }
 
 pub(super) fn alter_users(
     state: &mut ClusterState,
     changes: Vec<UserChange>,
     secret: &str,
-) -> Answer {
+) -> CommandResult {
     let new = changes.iter().filter(|c| !state.users.has(&c.user)).count();
     if new > 0 && state.users.len() + new > USERS_MAX {
-        return Answer::Refused(Refusal::TooManyUsers);
+        return CommandResult::Refused(Refusal::TooManyUsers);
     }
     let users = Arc::make_mut(&mut state.users);
     let mut lost_password = Vec::new();
@@ -43,43 +43,48 @@ pub(super) fn alter_users(
     for user in lost_password.iter().filter(|user| !users.has(user)) {
         Arc::make_mut(&mut state.access_keys).delete_keys_of(user);
     }
-    Answer::Done
+    CommandResult::Done
 }
 
 pub(super) fn create_first_users(
     state: &mut ClusterState,
     changes: Vec<UserChange>,
     secret: &str,
-) -> Answer {
-    match state.takes_first_users() {
+) -> CommandResult {
+    match state.accepts_first_users() {
         true => alter_users(state, changes, secret),
-        false => Answer::Refused(Refusal::Founded(state.cluster.clone().unwrap_or_default())),
+        false => CommandResult::Refused(Refusal::AlreadyBootstrapped(
+            state.cluster.clone().unwrap_or_default(),
+        )),
     }
 }
 
-pub(super) fn alter_access_keys(state: &mut ClusterState, change: AccessKeyChange) -> Answer {
+pub(super) fn alter_access_keys(
+    state: &mut ClusterState,
+    change: AccessKeyChange,
+) -> CommandResult {
     match Arc::make_mut(&mut state.access_keys).apply(change) {
-        Ok(()) => Answer::Done,
-        Err(error) => Answer::Refused(Refusal::AccessKey(error)),
+        Ok(()) => CommandResult::Done,
+        Err(error) => CommandResult::Refused(Refusal::AccessKey(error)),
     }
 }
 
-pub(super) fn alter_quotas(state: &mut ClusterState, changes: Vec<QuotaChange>) -> Answer {
+pub(super) fn alter_quotas(state: &mut ClusterState, changes: Vec<QuotaChange>) -> CommandResult {
     let new = changes.iter().filter(|c| !state.quotas.has(&c.entity));
     let new = new.filter(|c| c.limit.is_some()).count();
     if new > 0 && state.quotas.len() + new > QUOTAS_MAX {
-        return Answer::Refused(Refusal::TooManyQuotas);
+        return CommandResult::Refused(Refusal::TooManyQuotas);
     }
     let quotas = Arc::make_mut(&mut state.quotas);
     for change in changes {
         quotas.change(change);
     }
-    Answer::Done
+    CommandResult::Done
 }
 
 impl ClusterState {
     /// Whether the cluster is new: it has never had a user, and has no topics but internal ones.
-    pub fn takes_first_users(&self) -> bool {
+    pub fn accepts_first_users(&self) -> bool {
         self.users.is_untouched() && self.topics.values().all(|topic| topic.internal)
     }
 }
@@ -104,7 +109,7 @@ mod tests {
         }
     }
 
-    fn alter(s: &mut ClusterState, add: &[&str], remove: &[&str]) -> Answer {
+    fn alter(s: &mut ClusterState, add: &[&str], remove: &[&str]) -> CommandResult {
         let [add, remove] = [add, remove].map(|names| names.iter().map(|n| acl(n)).collect());
         s.apply(Command::AlterAcls { add, remove })
     }
@@ -112,22 +117,22 @@ mod tests {
     #[test]
     fn acls_come_and_go_and_a_snapshot_has_them_all() {
         let mut s = ClusterState::default();
-        assert_eq!(alter(&mut s, &["a", "b"], &[]), Answer::Done);
-        assert_eq!(alter(&mut s, &["a", "c"], &["b", "x"]), Answer::Done);
+        assert_eq!(alter(&mut s, &["a", "b"], &[]), CommandResult::Done);
+        assert_eq!(alter(&mut s, &["a", "c"], &["b", "x"]), CommandResult::Done);
         let names: Vec<&str> = s.acls.iter().map(|acl| acl.name.as_str()).collect();
         assert_eq!(names, ["a", "c"]);
         assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
     }
 
     #[test]
-    fn their_number_is_limited_and_what_is_there_can_always_be_said_again() {
+    fn the_number_of_acls_is_limited_and_an_existing_one_can_always_be_added_again() {
         let mut s = ClusterState::default();
         let all = (0..ACLS_MAX).map(|n| acl(&n.to_string()));
         s.acls = Arc::new(all.collect());
-        let full = Answer::Refused(Refusal::TooManyAcls);
+        let full = CommandResult::Refused(Refusal::TooManyAcls);
         assert_eq!(alter(&mut s, &["a"], &["0"]), full);
-        assert_eq!(alter(&mut s, &["1"], &["0"]), Answer::Done);
-        assert_eq!(alter(&mut s, &["a"], &[]), Answer::Done);
+        assert_eq!(alter(&mut s, &["1"], &["0"]), CommandResult::Done);
+        assert_eq!(alter(&mut s, &["a"], &[]), CommandResult::Done);
     }
 
     #[test]
@@ -178,15 +183,15 @@ mod tests {
             secret: "s".into(),
         };
         let mut s = ClusterState::default();
-        assert_eq!(s.apply(first("ann")), Answer::Done);
-        assert!(matches!(s.apply(first("bob")), Answer::Refused(_)));
+        assert_eq!(s.apply(first("ann")), CommandResult::Done);
+        assert!(matches!(s.apply(first("bob")), CommandResult::Refused(_)));
         assert!(s.users.has("ann") && !s.users.has("bob"));
         s.apply(Command::AlterUsers {
             changes: changes("ann", false),
             secret: "t".into(),
         });
         let mut s = ClusterState::decode(&s.encode().unwrap()).unwrap();
-        assert!(matches!(s.apply(first("ann")), Answer::Refused(_)));
+        assert!(matches!(s.apply(first("ann")), CommandResult::Refused(_)));
         assert!(s.users.is_empty());
     }
 
@@ -253,7 +258,7 @@ mod tests {
             let allocations = allocation_counter::measure(|| {
                 for command in commands {
                     let published = s.clone();
-                    assert_eq!(s.apply(command), Answer::Done);
+                    assert_eq!(s.apply(command), CommandResult::Done);
                     drop(published);
                 }
             });

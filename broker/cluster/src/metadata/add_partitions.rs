@@ -1,51 +1,51 @@
 //! Applies the addition of partitions to a topic.
 
-use super::command::{Addition, Answer, Duty, Refusal};
+use super::command::{CommandResult, LifecycleState, PartitionAddition, Refusal};
 use super::state::{ClusterState, Topic};
 use std::sync::Arc;
 
 /// A draining broker accepts replicas that are assigned to it by hand. A leaving one accepts none.
 pub(crate) fn accepts_assignment(state: &ClusterState, node: i32) -> bool {
-    state.brokers.contains_key(&node) && state.duty(node) != Duty::Leaving
+    state.brokers.contains_key(&node) && state.lifecycle(node) != LifecycleState::Leaving
 }
 
 impl Topic {
     /// The disk that a broker had when this partition was created, where that is recorded.
-    pub(crate) fn born_on(&self, index: i32, node: i32) -> Option<u64> {
-        let added = self.grown.range(..=index).next_back();
+    pub(crate) fn initial_disk(&self, index: i32, node: i32) -> Option<u64> {
+        let added = self.added_disks.range(..=index).next_back();
         let disks = added.map_or(&self.disks, |(_, disks)| disks);
         disks.get(&node).copied()
     }
 }
 
-pub(super) fn add_partitions(state: &mut ClusterState, added: Addition) -> Answer {
+pub(super) fn add_partitions(state: &mut ClusterState, added: PartitionAddition) -> CommandResult {
     let nodes = added.partitions.iter().flatten();
     let witness = state.witness_among(nodes.clone());
     let gone = nodes
         .copied()
         .find(|node| !accepts_assignment(state, *node));
     let Some(topic) = state.topics.get_mut(&added.topic.0) else {
-        return Answer::Refused(Refusal::UnknownTopic);
+        return CommandResult::Refused(Refusal::UnknownTopic);
     };
-    let now = topic.partitions.len() as i32;
-    if now == added.end() && topic.partitions.ends_with(&added.partitions) {
+    let count = topic.partitions.len() as i32;
+    if count == added.end() && topic.partitions.ends_with(&added.partitions) {
         // It was proposed again because the first answer was lost.
-        return Answer::Done;
+        return CommandResult::Done;
     }
-    if now != added.first {
-        return Answer::Refused(Refusal::OtherPartitions { now });
+    if count != added.first {
+        return CommandResult::Refused(Refusal::PartitionCountChanged { now: count });
     }
     if let Some(node) = gone {
-        return Answer::Refused(Refusal::UnknownBroker(node));
+        return CommandResult::Refused(Refusal::UnknownBroker(node));
     }
     if let Some(node) = witness {
-        return Answer::Refused(Refusal::Witness(node));
+        return CommandResult::Refused(Refusal::Witness(node));
     }
     let topic = Arc::make_mut(topic);
     if added.is_manual {
         topic.manually_placed.extend(added.first..added.end());
     }
-    topic.grown.insert(added.first, added.disks);
+    topic.added_disks.insert(added.first, added.disks);
     topic.partitions.extend(added.partitions);
-    Answer::Done
+    CommandResult::Done
 }

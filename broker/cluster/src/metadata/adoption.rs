@@ -1,6 +1,6 @@
 //! Turns a user's topic into the internal topic of a service.
 
-use super::command::{Alteration, Answer, Refusal};
+use super::command::{Alteration, CommandResult, Refusal};
 use super::configs::alter_config;
 use super::mirror_state::MirrorState;
 use super::state::{ClusterState, Topic};
@@ -24,19 +24,23 @@ impl Topic {
 }
 
 /// The settings and the flag change together. A repeated command changes nothing.
-pub(super) fn adopt_topic(state: &mut ClusterState, id: Uuid, settings: &Alteration) -> Answer {
+pub(super) fn adopt_topic(
+    state: &mut ClusterState,
+    id: Uuid,
+    settings: &Alteration,
+) -> CommandResult {
     let Some(topic) = state.topics.get(&id) else {
-        return Answer::Refused(Refusal::UnknownTopic);
+        return CommandResult::Refused(Refusal::UnknownTopic);
     };
     if topic.internal {
-        return Answer::Done;
+        return CommandResult::Done;
     }
     if let Some(why) = topic.adoption_obstacle() {
-        return Answer::Refused(Refusal::Config(why.to_owned()));
+        return CommandResult::Refused(Refusal::Config(why.to_owned()));
     }
-    let answer = alter_config(state, id, settings);
-    if let (Answer::Done, Some(topic)) = (&answer, state.topics.get_mut(&id)) {
+    let result = alter_config(state, id, settings);
+    if let (CommandResult::Done, Some(topic)) = (&result, state.topics.get_mut(&id)) {
         Arc::make_mut(topic).internal = true;
     }
-    answer
+    result
 }

@@ -3,7 +3,7 @@
 use super::access::{alter_access_keys, alter_acls, alter_quotas, alter_users, create_first_users};
 use super::add_partitions::add_partitions;
 use super::adoption::adopt_topic;
-use super::command::{Answer, Command, PRODUCER_ID_BLOCK, Refusal};
+use super::command::{Command, CommandResult, PRODUCER_ID_BLOCK, Refusal};
 use super::configs::{alter_brokers, alter_config, alter_group};
 use super::level::FeatureLevel;
 use super::manual_placement::{repair_targets, set_manual_targets};
@@ -15,28 +15,28 @@ use super::state::ClusterState;
 
 impl ClusterState {
     /// Carries out one committed command.
-    pub fn apply(&mut self, command: Command) -> Answer {
-        let answer = self.dispatch(command);
+    pub fn apply(&mut self, command: Command) -> CommandResult {
+        let result = self.dispatch(command);
         self.indexes.update(&self.topics, &self.tombstones);
-        answer
+        result
     }
 
-    fn dispatch(&mut self, command: Command) -> Answer {
+    fn dispatch(&mut self, command: Command) -> CommandResult {
         if self.features >= FeatureLevel::REPLICA_PLACEMENT
             && let Some(node) = stale_broker(self, &command)
         {
-            return Answer::Refused(Refusal::UnknownBroker(node));
+            return CommandResult::Refused(Refusal::UnknownBroker(node));
         }
         match command {
-            Command::Found { cluster } => self.found(cluster),
+            Command::Bootstrap { cluster } => self.bootstrap(cluster),
             Command::RegisterBroker(info) => self.register(info, false),
             Command::RegisterWitness(info) => self.register(info, true),
             Command::CreateTopic(record) => self.create(record),
             Command::DeleteTopic { id, epoch } => self.delete(id.0, epoch),
             Command::AlterConfig { topic, alteration } => alter_config(self, topic.0, &alteration),
             Command::AdoptTopic { topic, settings } => adopt_topic(self, topic.0, &settings),
-            Command::AlterBrokers(wanted) => alter_brokers(self, &wanted),
-            Command::AlterGroup(wanted) => alter_group(self, wanted),
+            Command::AlterBrokers(change) => alter_brokers(self, &change),
+            Command::AlterGroup(change) => alter_group(self, change),
             Command::AlterAcls { add, remove } => alter_acls(self, add, &remove),
             Command::AlterUsers { changes, secret } => alter_users(self, changes, &secret),
             Command::CreateFirstUsers { changes, secret } => {
@@ -46,7 +46,7 @@ impl ClusterState {
             Command::AlterAccessKeys(change) => alter_access_keys(self, change),
             Command::ResourcesApplied {} => {
                 self.resources_applied = true;
-                Answer::Done
+                CommandResult::Done
             }
             Command::TrustBroker {
                 node,
@@ -58,7 +58,7 @@ impl ClusterState {
             Command::AllocateProducerIds { .. } => {
                 let first = self.next_producer_id;
                 self.next_producer_id += PRODUCER_ID_BLOCK;
-                Answer::ProducerIds { first }
+                CommandResult::ProducerIds { first }
             }
             Command::SetTargets { moves } => self.set_targets(moves),
             Command::SetManualTargets { moves } => set_manual_targets(self, moves),
@@ -67,14 +67,14 @@ impl ClusterState {
                 topic,
                 replication_factor,
             } => self.set_replication_factor(topic, replication_factor),
-            Command::MovesOver { over } => self.moves_over(over),
+            Command::CompleteMoves { moves } => self.complete_moves(moves),
             Command::Recover(forced) => recover(self, forced),
             Command::FailOver(request) => self.fail_over(&request),
             Command::EndFailovers { ends } => self.end_failovers(&ends),
             Command::MetadataRecovered { generation } => metadata_recovered(self, generation),
             Command::Remote(command) => apply_remote(self, command),
             Command::Mirror(command) => apply_mirror(self, command),
-            Command::SetDuty { node, duty } => self.set_duty(node, duty),
+            Command::SetLifecycle { node, lifecycle } => self.set_lifecycle(node, lifecycle),
             Command::RemoveBroker { node } => self.remove_broker(node),
             Command::RaiseFeatureLevel { level, starts } => self.raise(level, &starts),
         }

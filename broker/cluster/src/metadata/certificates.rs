@@ -4,7 +4,7 @@
 //! cannot speak for the others' disks. A renewed certificate keeps its name.
 //! Not here: what makes a certificate a broker's (`tls`), and who looks (`membership::certificates`).
 
-use super::command::{Answer, Refusal};
+use super::command::{CommandResult, Refusal};
 use super::state::ClusterState;
 use logd_replication::raft::DiskId;
 
@@ -14,7 +14,7 @@ use logd_replication::raft::DiskId;
     "the certificate identifies {shown}, but broker {node} is bound to {known}; to accept the new certificate, \
      run `logctl node trust {node} --identity {shown}`"
 )]
-pub struct OtherCertificate {
+pub struct CertificateMismatch {
     node: i32,
     known: String,
     shown: String,
@@ -26,23 +26,23 @@ impl ClusterState {
     ///
     /// # Errors
     /// If the broker there is known by another name.
-    pub fn vouch(
+    pub fn check_certificate(
         &self,
         names: &[String],
         disk: DiskId,
         address: Option<&str>,
-    ) -> Result<(), OtherCertificate> {
+    ) -> Result<(), CertificateMismatch> {
         let address = address.filter(|_| self.node_of(disk).is_none());
         let at = |rpc: &str| !rpc.is_empty() && address == Some(rpc);
-        let meant = self.brokers.values();
-        let mut meant = meant.filter(|b| b.replica == disk || at(&b.rpc));
-        let other = meant.find_map(|b| {
+        let affected = self.brokers.values();
+        let mut affected = affected.filter(|b| b.replica == disk || at(&b.rpc));
+        let other = affected.find_map(|b| {
             let known = self.certificates.get(&b.id)?;
             (!names.contains(known)).then_some((b.id, known))
         });
         match other {
             None => Ok(()),
-            Some((node, known)) => Err(OtherCertificate {
+            Some((node, known)) => Err(CertificateMismatch {
                 node,
                 known: known.clone(),
                 shown: names.join(" or "),
@@ -51,26 +51,31 @@ impl ClusterState {
     }
 
     /// `first`: only if the broker is not known by any name yet.
-    pub(super) fn trust(&mut self, node: i32, identity: Option<String>, first: bool) -> Answer {
+    pub(super) fn trust(
+        &mut self,
+        node: i32,
+        identity: Option<String>,
+        first: bool,
+    ) -> CommandResult {
         if !self.brokers.contains_key(&node) {
-            return Answer::Refused(Refusal::UnknownBroker(node));
+            return CommandResult::Refused(Refusal::UnknownBroker(node));
         }
         match identity {
             Some(_) if first && self.certificates.contains_key(&node) => {}
             Some(identity) => drop(self.certificates.insert(node, identity)),
             None => drop(self.certificates.remove(&node)),
         }
-        Answer::Done
+        CommandResult::Done
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::{Command, Duty};
+    use crate::metadata::command::{Command, LifecycleState};
     use crate::metadata::register::tests::broker;
 
-    fn trust(s: &mut ClusterState, identity: Option<&str>, first: bool) -> Answer {
+    fn trust(s: &mut ClusterState, identity: Option<&str>, first: bool) -> CommandResult {
         let identity = identity.map(str::to_owned);
         s.apply(Command::TrustBroker {
             node: 1,
@@ -84,25 +89,36 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_who_has_its_certificate_until_an_operator_says_otherwise() {
+    fn a_broker_stays_bound_to_its_certificate_until_an_operator_changes_it() {
         let mut s = ClusterState::default();
-        let nobody = Answer::Refused(Refusal::UnknownBroker(1));
+        let nobody = CommandResult::Refused(Refusal::UnknownBroker(1));
         assert_eq!(trust(&mut s, Some("a"), true), nobody);
         s.apply(Command::RegisterBroker(broker(7, 1, "a:1")));
-        assert_eq!(s.vouch(&names(&["b"]), 7, None), Ok(()), "known by no name");
+        assert_eq!(
+            s.check_certificate(&names(&["b"]), 7, None),
+            Ok(()),
+            "known by no name"
+        );
         trust(&mut s, Some("a"), true);
         trust(&mut s, Some("b"), true);
-        let why = s.vouch(&names(&["b"]), 7, None).unwrap_err().to_string();
+        let why = s
+            .check_certificate(&names(&["b"]), 7, None)
+            .unwrap_err()
+            .to_string();
         assert!(why.contains("logctl node trust 1 --identity b"), "{why}");
-        assert_eq!(s.vouch(&names(&["x", "a"]), 7, None), Ok(()));
-        assert_eq!(s.vouch(&names(&["b"]), 8, None), Ok(()), "another disk");
-        let takes_over = s.vouch(&names(&["b"]), 8, Some("a:1"));
+        assert_eq!(s.check_certificate(&names(&["x", "a"]), 7, None), Ok(()));
+        assert_eq!(
+            s.check_certificate(&names(&["b"]), 8, None),
+            Ok(()),
+            "another disk"
+        );
+        let takes_over = s.check_certificate(&names(&["b"]), 8, Some("a:1"));
         assert!(takes_over.is_err(), "it would replace the first");
         assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
         trust(&mut s, Some("b"), false);
-        assert_eq!(s.vouch(&names(&["b"]), 7, None), Ok(()));
+        assert_eq!(s.check_certificate(&names(&["b"]), 7, None), Ok(()));
         trust(&mut s, None, false);
-        assert_eq!(s.vouch(&names(&["c"]), 7, None), Ok(()));
+        assert_eq!(s.check_certificate(&names(&["c"]), 7, None), Ok(()));
     }
 
     #[test]
@@ -111,20 +127,20 @@ mod tests {
         s.apply(Command::RegisterBroker(broker(7, 1, "a:1")));
         s.apply(Command::RegisterBroker(broker(8, 1, "b:1")));
         trust(&mut s, Some("a"), true);
-        assert_eq!(s.vouch(&names(&["b"]), 8, Some("a:1")), Ok(()));
+        assert_eq!(s.check_certificate(&names(&["b"]), 8, Some("a:1")), Ok(()));
         s.apply(Command::RegisterBroker(broker(8, 2, "a:1")));
         assert_eq!(s.node_of(7), Some(1), "the other broker is not replaced");
-        assert!(s.vouch(&names(&["b"]), 7, Some("a:1")).is_err());
-        assert!(s.vouch(&names(&["b"]), 9, Some("a:1")).is_err());
+        assert!(s.check_certificate(&names(&["b"]), 7, Some("a:1")).is_err());
+        assert!(s.check_certificate(&names(&["b"]), 9, Some("a:1")).is_err());
     }
 
     #[test]
-    fn who_has_left_is_forgotten() {
+    fn a_removed_broker_loses_its_certificate_binding() {
         let mut s = ClusterState::default();
         s.apply(Command::RegisterBroker(broker(7, 1, "a:1")));
         trust(&mut s, Some("a"), true);
-        let (node, duty) = (1, Duty::Leaving);
-        s.apply(Command::SetDuty { node, duty });
+        let (node, lifecycle) = (1, LifecycleState::Leaving);
+        s.apply(Command::SetLifecycle { node, lifecycle });
         s.apply(Command::RemoveBroker { node });
         assert!(s.certificates.is_empty());
     }

@@ -20,7 +20,7 @@ impl TopicScope {
         let ClusterState {
             topics,
             brokers,
-            duties,
+            lifecycles,
             witnesses,
             removed,
             settings,
@@ -49,7 +49,7 @@ impl TopicScope {
             applied: _,
         } = after;
         let is_limited_to_topics = *brokers == before.brokers
-            && *duties == before.duties
+            && *lifecycles == before.lifecycles
             && *witnesses == before.witnesses
             && *removed == before.removed
             && *settings == before.settings
@@ -89,9 +89,9 @@ pub fn deleted_topics(before: &ClusterState, after: &ClusterState) -> BTreeSet<U
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::{Command, Duty, TopicId, TopicRecord};
+    use crate::metadata::command::{Command, LifecycleState, TopicId, TopicRecord};
     use crate::metadata::register::tests::broker;
-    use crate::metadata::targets::tests::{ask, cluster};
+    use crate::metadata::targets::tests::{cluster, reassign};
     use proptest::prelude::*;
 
     fn id(n: u8) -> Uuid {
@@ -132,7 +132,7 @@ mod tests {
         let moved = before.topics.keys().copied().collect();
         before.apply(create(100));
         let mut after = before.clone();
-        assert_eq!(ask(&mut after, Some(&[2])), None);
+        assert_eq!(reassign(&mut after, Some(&[2])), None);
         assert_eq!(
             TopicScope::changed(&before, &after),
             TopicScope::Only(moved)
@@ -142,10 +142,10 @@ mod tests {
     #[test]
     fn a_change_of_the_brokers_or_a_forced_recovery_selects_all_topics() {
         let before = cluster(&[1]);
-        let (node, duty) = (1, Duty::Draining);
+        let (node, lifecycle) = (1, LifecycleState::Draining);
         for command in [
             Command::RegisterBroker(broker(50, 1, "b5:1")),
-            Command::SetDuty { node, duty },
+            Command::SetLifecycle { node, lifecycle },
             Command::MetadataRecovered { generation: 1 },
         ] {
             let mut after = before.clone();

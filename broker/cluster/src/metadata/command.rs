@@ -21,7 +21,8 @@ pub use super::topic_id::TopicId;
 #[serde(rename_all = "snake_case")]
 pub enum Command {
     /// The first command of a cluster's life.
-    Found {
+    #[serde(rename = "found")]
+    Bootstrap {
         cluster: String,
     },
     RegisterBroker(BrokerInfo),
@@ -74,7 +75,7 @@ pub enum Command {
         /// Only if it is known by no name yet.
         first: bool,
     },
-    AddPartitions(Addition),
+    AddPartitions(PartitionAddition),
     /// The replicas on a broker of deleted topics are gone.
     Reaped {
         ids: Vec<TopicId>,
@@ -103,11 +104,13 @@ pub enum Command {
         replication_factor: i16,
     },
     /// These moves are over: the members of the groups are the target replicas.
-    MovesOver {
-        over: Vec<Move>,
+    #[serde(rename = "moves_over")]
+    CompleteMoves {
+        #[serde(rename = "over")]
+        moves: Vec<Move>,
     },
     /// Recovers a partition by force from one replica, after it has lost its majority.
-    Recover(Forced),
+    Recover(ForcedRecovery),
     /// A broker asks to continue alone with partitions that have two replicas.
     FailOver(FailoverRequest),
     /// These partitions have a second voter again, or need none.
@@ -117,9 +120,11 @@ pub enum Command {
     /// Tiered storage, backup and restore.
     Remote(RemoteCommand),
     Mirror(MirrorCommand),
-    SetDuty {
+    #[serde(rename = "set_duty")]
+    SetLifecycle {
         node: i32,
-        duty: Duty,
+        #[serde(rename = "duty")]
+        lifecycle: LifecycleState,
     },
     /// Forgets a decommissioned broker that holds nothing any more.
     RemoveBroker {
@@ -219,7 +224,7 @@ pub enum MirrorCommand {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum CommandResult {
     Done,
     Registered {
         node: i32,
@@ -243,9 +248,11 @@ pub enum Refusal {
     #[error("there is no such topic")]
     UnknownTopic,
     #[error("the topic now has {}", plural(.now, "partition"))]
-    OtherPartitions { now: i32 },
+    #[serde(rename = "other_partitions")]
+    PartitionCountChanged { now: i32 },
     #[error("the cluster is already bootstrapped, with id {0}")]
-    Founded(String),
+    #[serde(rename = "founded")]
+    AlreadyBootstrapped(String),
     #[error(
         "the data directory is an older copy (restored from a backup?): its start counter is {start}, but the \
          cluster has seen {known}"
@@ -312,7 +319,8 @@ pub enum Refusal {
         level: FeatureLevel,
     },
     #[error("a broker has started since that was decided")]
-    OtherBrokers,
+    #[serde(rename = "other_brokers")]
+    BrokerRestarted,
     #[error("{0}")]
     Mirror(String),
 }
@@ -371,8 +379,8 @@ pub struct TopicRecord {
     pub moved: BTreeSet<i32>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub manually_placed: BTreeSet<i32>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub grown: BTreeMap<i32, BTreeMap<i32, u64>>,
+    #[serde(rename = "grown", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub added_disks: BTreeMap<i32, BTreeMap<i32, u64>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub recoveries: BTreeMap<i32, Recovery>,
     /// A new topic gets at least the highest epoch of all deleted ones.
@@ -397,7 +405,7 @@ impl TopicRecord {
             moves: BTreeMap::new(),
             moved: BTreeSet::new(),
             manually_placed: BTreeSet::new(),
-            grown: BTreeMap::new(),
+            added_disks: BTreeMap::new(),
             recoveries: BTreeMap::new(),
             epochs_after: 0,
             overrides: BTreeMap::new(),
@@ -457,7 +465,7 @@ pub struct GroupAlteration {
 
 /// Partitions to be added, as the log has them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Addition {
+pub struct PartitionAddition {
     pub topic: TopicId,
     /// The number of the first new partition: how many there were when the addition was asked for.
     pub first: i32,
@@ -470,7 +478,7 @@ pub struct Addition {
     pub is_manual: bool,
 }
 
-impl Addition {
+impl PartitionAddition {
     pub(crate) fn end(&self) -> i32 {
         self.first + self.partitions.len() as i32
     }
@@ -496,7 +504,7 @@ pub struct Move {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Duty {
+pub enum LifecycleState {
     /// It holds replicas and leads.
     #[default]
     Active,
@@ -506,12 +514,12 @@ pub enum Duty {
     Leaving,
 }
 
-impl Duty {
+impl LifecycleState {
     pub fn name(self) -> &'static str {
         match self {
-            Duty::Active => "active",
-            Duty::Draining => "draining",
-            Duty::Leaving => "decommissioning",
+            LifecycleState::Active => "active",
+            LifecycleState::Draining => "draining",
+            LifecycleState::Leaving => "decommissioning",
         }
     }
 }
@@ -535,7 +543,7 @@ pub struct Recovery {
 
 /// A recovery as a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Forced {
+pub struct ForcedRecovery {
     pub topic: TopicId,
     pub partition: i32,
     #[serde(flatten)]

@@ -11,14 +11,14 @@ use super::remote_state::{ClusterBackup, TopicRestore};
 use logd_base::config::topic as topic_config;
 
 /// The lowest level at which every broker accepts all of these values.
-fn taken_since<'a>(values: impl Iterator<Item = (&'a String, &'a String)>) -> FeatureLevel {
+fn accepted_since<'a>(values: impl Iterator<Item = (&'a String, &'a String)>) -> FeatureLevel {
     let levels = values.map(|(name, value)| topic_config::since(name, value));
     FeatureLevel::new(levels.max().unwrap_or_default()).max(FeatureLevel::BASELINE)
 }
 
 impl Alteration {
     fn since(&self) -> FeatureLevel {
-        taken_since(self.changes.iter().filter_map(|(name, change)| {
+        accepted_since(self.changes.iter().filter_map(|(name, change)| {
             let (ConfigChange::Set(value)
             | ConfigChange::Append(value)
             | ConfigChange::Subtract(value)) = change
@@ -44,14 +44,14 @@ impl TopicRecord {
             disks: _,
             moves: _,
             moved: _,
-            grown: _,
+            added_disks: _,
             recoveries: _,
             epochs_after: _,
         } = self;
         let mirror = mirror
             .as_deref()
             .map_or(FeatureLevel::FIRST, MirrorTopic::since);
-        taken_since(overrides.iter()).max(mirror)
+        accepted_since(overrides.iter()).max(mirror)
     }
 }
 
@@ -98,7 +98,7 @@ impl ClusterBackup {
             quotas: _,
             next_producer_id: _,
         } = self;
-        taken_since(settings.iter())
+        accepted_since(settings.iter())
     }
 }
 
@@ -148,7 +148,7 @@ impl Command {
     pub fn since(&self) -> FeatureLevel {
         match self {
             // A cluster needs these to reach the baseline.
-            Command::Found { .. }
+            Command::Bootstrap { .. }
             | Command::RegisterBroker(_)
             | Command::RegisterWitness(_)
             | Command::MetadataRecovered { .. }
@@ -158,7 +158,7 @@ impl Command {
             Command::CreateTopic(topic) => topic.since(),
             Command::AdoptTopic { settings, .. } => settings.since(),
             Command::AlterConfig { alteration, .. } => alteration.since(),
-            Command::AlterBrokers(wanted) => wanted.alteration.since(),
+            Command::AlterBrokers(change) => change.alteration.since(),
             Command::DeleteTopic { .. }
             | Command::AddPartitions(_)
             | Command::Reaped { .. }
@@ -167,9 +167,9 @@ impl Command {
             | Command::SetManualTargets { .. }
             | Command::RepairTargets { .. }
             | Command::SetReplicationFactor { .. }
-            | Command::MovesOver { .. }
+            | Command::CompleteMoves { .. }
             | Command::Recover(_)
-            | Command::SetDuty { .. }
+            | Command::SetLifecycle { .. }
             | Command::RemoveBroker { .. }
             | Command::TrustBroker { .. }
             | Command::AlterGroup(_)

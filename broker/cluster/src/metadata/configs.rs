@@ -4,7 +4,7 @@
 //! `admin` computes the same results to validate a change before it is proposed.
 
 use super::command::{
-    Alteration, Answer, BrokerAlteration, ConfigChange, GroupAlteration, Refusal,
+    Alteration, BrokerAlteration, CommandResult, ConfigChange, GroupAlteration, Refusal,
 };
 use super::level::{AboveLevel, FeatureLevel};
 use super::state::{ClusterState, GroupSettings, Topic};
@@ -47,20 +47,24 @@ impl From<topic_config::ConfigError> for AlterTopicError {
     }
 }
 
-pub(super) fn alter_config(state: &mut ClusterState, id: Uuid, wanted: &Alteration) -> Answer {
+pub(super) fn alter_config(
+    state: &mut ClusterState,
+    id: Uuid,
+    request: &Alteration,
+) -> CommandResult {
     let Some(topic) = state.topics.get_mut(&id) else {
-        return Answer::Refused(Refusal::UnknownTopic);
+        return CommandResult::Refused(Refusal::UnknownTopic);
     };
-    match altered_topic_config(topic, wanted, state.features) {
+    match altered_topic_config(topic, request, state.features) {
         Ok((overrides, config)) => {
             let topic = Arc::make_mut(topic);
             topic.overrides = overrides;
             topic.config = Arc::new(config);
-            Answer::Done
+            CommandResult::Done
         }
         // The client was told so before the proposal. It only happens here if another change
         // came first.
-        Err(why) => Answer::Refused(Refusal::Config(why.to_string())),
+        Err(why) => CommandResult::Refused(Refusal::Config(why.to_string())),
     }
 }
 
@@ -69,32 +73,34 @@ pub(super) fn alter_config(state: &mut ClusterState, id: Uuid, wanted: &Alterati
 /// come to the same state.
 pub(crate) fn altered_topic_config(
     topic: &Topic,
-    wanted: &Alteration,
+    request: &Alteration,
     level: FeatureLevel,
 ) -> Result<(BTreeMap<String, String>, TopicConfig), AlterTopicError> {
-    let mut overrides = match wanted.replace {
+    let mut overrides = match request.replace {
         true => BTreeMap::new(),
         false => topic.overrides.clone(),
     };
-    for (key, change) in &wanted.changes {
+    for (key, change) in &request.changes {
         match change {
             ConfigChange::Set(value) => drop(overrides.insert(key.clone(), value.clone())),
             ConfigChange::Delete => drop(overrides.remove(key)),
-            ConfigChange::Append(words) => {
+            ConfigChange::Append(items) => {
                 let list = list(&overrides, key)?;
-                overrides.insert(key.clone(), list_append(&list, words));
+                overrides.insert(key.clone(), list_append(&list, items));
             }
-            ConfigChange::Subtract(words) => {
+            ConfigChange::Subtract(items) => {
                 let list = list(&overrides, key)?;
-                overrides.insert(key.clone(), list_subtract(&list, words));
+                overrides.insert(key.clone(), list_subtract(&list, items));
             }
         }
     }
     let config = TopicConfig::parse(&overrides)?;
     // A topic that lost replicas since may still have its other configurations changed.
-    let wants_other = config.min_insync_replicas() != topic.config.min_insync_replicas();
+    let changes_min_isr = config.min_insync_replicas() != topic.config.min_insync_replicas();
     let since = |name: &str, value: &str| match name {
-        MIN_INSYNC if wants_other => topic_config::in_sync_since(value, fewest(&topic.partitions)),
+        MIN_INSYNC if changes_min_isr => {
+            topic_config::in_sync_since(value, fewest(&topic.partitions))
+        }
         _ => topic_config::since(name, value),
     };
     match overrides.iter().find(|(k, v)| since(k, v) > level.number()) {
@@ -105,38 +111,38 @@ pub(crate) fn altered_topic_config(
     }
 }
 
-pub(super) fn alter_brokers(state: &mut ClusterState, wanted: &BrokerAlteration) -> Answer {
-    if let Some(id) = wanted.broker
+pub(super) fn alter_brokers(state: &mut ClusterState, request: &BrokerAlteration) -> CommandResult {
+    if let Some(id) = request.broker
         && !state.brokers.contains_key(&id)
     {
-        return Answer::Refused(Refusal::UnknownBroker(id));
+        return CommandResult::Refused(Refusal::UnknownBroker(id));
     }
-    let values = altered_broker_config(&state.settings, wanted);
-    if values != state.settings.of(wanted.broker) {
-        Arc::make_mut(&mut state.settings).set(wanted.broker, values);
+    let values = altered_broker_config(&state.settings, request);
+    if values != state.settings.of(request.broker) {
+        Arc::make_mut(&mut state.settings).set(request.broker, values);
     }
-    Answer::Done
+    CommandResult::Done
 }
 
 /// The settings after the change.
 pub(crate) fn altered_broker_config(
-    said: &ConfigOverrides,
-    wanted: &BrokerAlteration,
+    overrides: &ConfigOverrides,
+    request: &BrokerAlteration,
 ) -> BTreeMap<String, String> {
-    let mut values = match wanted.alteration.replace {
+    let mut values = match request.alteration.replace {
         true => BTreeMap::new(),
-        false => said.of(wanted.broker),
+        false => overrides.of(request.broker),
     };
-    for (key, change) in &wanted.alteration.changes {
+    for (key, change) in &request.alteration.changes {
         let begin = || {
-            let usual = wanted.lists.get(key).map_or("", String::as_str);
-            values.get(key).map_or(usual, String::as_str)
+            let default = request.lists.get(key).map_or("", String::as_str);
+            values.get(key).map_or(default, String::as_str)
         };
         let next = match change {
             ConfigChange::Set(value) => Some(value.trim().to_owned()),
             ConfigChange::Delete => None,
-            ConfigChange::Append(words) => Some(list_append(begin(), words)),
-            ConfigChange::Subtract(words) => Some(list_subtract(begin(), words)),
+            ConfigChange::Append(items) => Some(list_append(begin(), items)),
+            ConfigChange::Subtract(items) => Some(list_subtract(begin(), items)),
         };
         match next {
             Some(value) => drop(values.insert(key.clone(), value)),
@@ -146,53 +152,53 @@ pub(crate) fn altered_broker_config(
     values
 }
 
-pub(super) fn alter_group(state: &mut ClusterState, wanted: GroupAlteration) -> Answer {
-    let Some(values) = altered_group_config(&state.groups, &wanted) else {
-        return Answer::Refused(Refusal::TooManyGroups);
+pub(super) fn alter_group(state: &mut ClusterState, request: GroupAlteration) -> CommandResult {
+    let Some(values) = altered_group_config(&state.groups, &request) else {
+        return CommandResult::Refused(Refusal::TooManyGroups);
     };
-    if Some(&values) != state.groups.get(&wanted.group) {
+    if Some(&values) != state.groups.get(&request.group) {
         let groups = Arc::make_mut(&mut state.groups);
         match values.is_empty() {
-            true => drop(groups.remove(&wanted.group)),
-            false => drop(groups.insert(wanted.group, values)),
+            true => drop(groups.remove(&request.group)),
+            false => drop(groups.insert(request.group, values)),
         }
     }
-    Answer::Done
+    CommandResult::Done
 }
 
 /// The group's settings after the change; `None` if too many groups would have settings.
 pub(crate) fn altered_group_config(
     groups: &GroupSettings,
-    wanted: &GroupAlteration,
+    request: &GroupAlteration,
 ) -> Option<BTreeMap<String, String>> {
-    let before = groups.get(&wanted.group);
-    let kept = before.filter(|_| !wanted.replace);
+    let before = groups.get(&request.group);
+    let kept = before.filter(|_| !request.replace);
     let mut values = kept.cloned().unwrap_or_default();
-    for (name, value) in &wanted.values {
+    for (name, value) in &request.values {
         match value {
             Some(value) => drop(values.insert(name.clone(), value.clone())),
             None => drop(values.remove(name)),
         }
     }
-    let has_place = before.is_some() || values.is_empty() || groups.len() < GROUPS_MAX;
-    has_place.then_some(values)
+    let is_within_limit = before.is_some() || values.is_empty() || groups.len() < GROUPS_MAX;
+    is_within_limit.then_some(values)
 }
 
-fn split(words: &str) -> impl Iterator<Item = String> {
-    let words = words.split(',').map(str::trim);
-    words.filter(|w| !w.is_empty()).map(str::to_owned)
+fn split(items: &str) -> impl Iterator<Item = String> {
+    let items = items.split(',').map(str::trim);
+    items.filter(|w| !w.is_empty()).map(str::to_owned)
 }
 
 /// The words of a list, followed by the new words that it lacked.
-fn list_append(list: &str, words: &str) -> String {
+fn list_append(list: &str, items: &str) -> String {
     let mut all: Vec<String> = split(list).collect();
-    let new: Vec<String> = split(words).filter(|w| !all.contains(w)).collect();
+    let new: Vec<String> = split(items).filter(|w| !all.contains(w)).collect();
     all.extend(new);
     all.join(",")
 }
 
-fn list_subtract(list: &str, words: &str) -> String {
-    let kept = split(list).filter(|word| !split(words).any(|w| w == *word));
+fn list_subtract(list: &str, items: &str) -> String {
+    let kept = split(list).filter(|item| !split(items).any(|w| w == *item));
     kept.collect::<Vec<_>>().join(",")
 }
 

@@ -10,7 +10,7 @@
 //! Not here: the levels (`level`), which one a command needs (`command_level`),
 //! when the next one is asked for (`controller`), who is refused a connection (`peers`).
 
-use super::command::{Answer, Command, Refusal};
+use super::command::{Command, CommandResult, Refusal};
 use super::level::{AboveLevel, FeatureLevel};
 use super::manual_placement::protect_earlier_placements;
 use super::producer_ids::begin_tracking_producers;
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 /// What connected brokers say of themselves: for each disk its start, and what its build
 /// understands.
-pub type Told = BTreeMap<DiskId, (u64, FeatureLevel)>;
+pub type SupportedLevels = BTreeMap<DiskId, (u64, FeatureLevel)>;
 
 /// The level at which operators hold the cluster; 0 for none. `effective` is `node.feature_level_max` with the stored
 /// settings, and `local` without them.
@@ -78,11 +78,14 @@ impl ClusterState {
 
     /// The command that raises the level as far as all registered brokers, here or away, understand it, but at least
     /// to the baseline and at most to `limit`.
-    pub fn next_level(&self, limit: FeatureLevel, told: &Told) -> Option<Command> {
-        let understood = self.brokers.values().map(|b| match told.get(&b.replica) {
-            Some((start, build)) if *start == b.start => b.features.max(*build),
-            _ => b.features,
-        });
+    pub fn next_level(&self, limit: FeatureLevel, supported: &SupportedLevels) -> Option<Command> {
+        let understood = self
+            .brokers
+            .values()
+            .map(|b| match supported.get(&b.replica) {
+                Some((start, build)) if *start == b.start => b.features.max(*build),
+                _ => b.features,
+            });
         let level = understood.min()?.max(FeatureLevel::BASELINE).min(limit);
         (level >= FeatureLevel::BASELINE && level > self.features).then(|| {
             Command::RaiseFeatureLevel {
@@ -97,12 +100,16 @@ impl ClusterState {
         brokers.map(|b| (b.replica, b.start)).collect_btree()
     }
 
-    pub(super) fn raise(&mut self, level: FeatureLevel, starts: &BTreeMap<DiskId, u64>) -> Answer {
+    pub(super) fn raise(
+        &mut self,
+        level: FeatureLevel,
+        starts: &BTreeMap<DiskId, u64>,
+    ) -> CommandResult {
         if level <= self.features {
-            return Answer::Done;
+            return CommandResult::Done;
         }
         if *starts != self.starts() {
-            return Answer::Refused(Refusal::OtherBrokers);
+            return CommandResult::Refused(Refusal::BrokerRestarted);
         }
         if self.features < FeatureLevel::REPLICA_PLACEMENT
             && level >= FeatureLevel::REPLICA_PLACEMENT
@@ -117,14 +124,14 @@ impl ClusterState {
         for broker in self.brokers.values_mut() {
             broker.features = broker.features.max(level);
         }
-        Answer::Done
+        CommandResult::Done
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::{BrokerInfo, Duty};
+    use crate::metadata::command::{BrokerInfo, LifecycleState};
     use crate::metadata::register::tests::broker;
 
     const OLD: FeatureLevel = FeatureLevel::BASELINE;
@@ -137,20 +144,22 @@ mod tests {
         for (build, disk) in builds.iter().zip(1..) {
             start(&mut s, disk, 1, *build);
         }
-        s.apply(s.next_level(OLD, &Told::new()).unwrap());
+        s.apply(s.next_level(OLD, &SupportedLevels::new()).unwrap());
         s
     }
 
-    fn start(s: &mut ClusterState, n: u64, start: u64, features: FeatureLevel) -> Answer {
+    fn start(s: &mut ClusterState, n: u64, start: u64, features: FeatureLevel) -> CommandResult {
         s.apply(Command::RegisterBroker(BrokerInfo {
             features,
             ..broker(n * 10, start, &format!("b{n}:1"))
         }))
     }
 
-    fn raised(s: &ClusterState, told: &[(u64, u64, FeatureLevel)]) -> Option<FeatureLevel> {
-        let told = told.iter().map(|(disk, start, b)| (*disk, (*start, *b)));
-        match s.next_level(NEWEST, &told.collect())? {
+    fn raised(s: &ClusterState, supported: &[(u64, u64, FeatureLevel)]) -> Option<FeatureLevel> {
+        let supported = supported
+            .iter()
+            .map(|(disk, start, b)| (*disk, (*start, *b)));
+        match s.next_level(NEWEST, &supported.collect())? {
             Command::RaiseFeatureLevel { level, .. } => Some(level),
             other => panic!("{other:?}"),
         }
@@ -159,13 +168,13 @@ mod tests {
     #[test]
     fn the_level_rises_when_the_last_broker_understands_it_and_stays() {
         let mut s = cluster(&[NEW, OLD, NEW]);
-        assert_eq!(s.next_level(NEWEST, &Told::new()), None);
+        assert_eq!(s.next_level(NEWEST, &SupportedLevels::new()), None);
         start(&mut s, 2, 2, NEW);
-        let raise = s.next_level(NEWEST, &Told::new()).unwrap();
-        assert_eq!(s.apply(raise.clone()), Answer::Done);
+        let raise = s.next_level(NEWEST, &SupportedLevels::new()).unwrap();
+        assert_eq!(s.apply(raise.clone()), CommandResult::Done);
         assert_eq!(s.features, NEW);
-        assert_eq!(s.next_level(NEWEST, &Told::new()), None, "once");
-        assert_eq!(s.apply(raise), Answer::Done, "asked for twice");
+        assert_eq!(s.next_level(NEWEST, &SupportedLevels::new()), None, "once");
+        assert_eq!(s.apply(raise), CommandResult::Done, "asked for twice");
         assert_eq!(s.features, NEW);
     }
 
@@ -180,10 +189,13 @@ mod tests {
     #[test]
     fn the_rise_to_the_baseline_waits_for_no_broker_but_for_a_hold() {
         let mut s = below_the_baseline();
-        assert_eq!(s.next_level(FeatureLevel::new(17), &Told::new()), None);
-        let raise = s.next_level(NEWEST, &Told::new()).unwrap();
+        assert_eq!(
+            s.next_level(FeatureLevel::new(17), &SupportedLevels::new()),
+            None
+        );
+        let raise = s.next_level(NEWEST, &SupportedLevels::new()).unwrap();
         assert_eq!(s.admits(&raise), Ok(()));
-        assert_eq!(s.apply(raise), Answer::Done);
+        assert_eq!(s.apply(raise), CommandResult::Done);
         assert_eq!(s.features, OLD);
         start(&mut s, 1, 2, NEW);
         assert_eq!(raised(&s, &[]), None, "later levels wait for broker 2");
@@ -193,7 +205,7 @@ mod tests {
     fn below_the_baseline_only_the_commands_of_a_start_are_written() {
         let (s, info) = (below_the_baseline(), broker(30, 1, "b3:1"));
         for command in [
-            Command::Found {
+            Command::Bootstrap {
                 cluster: "c".into(),
             },
             Command::RegisterBroker(info.clone()),
@@ -226,7 +238,7 @@ mod tests {
         let s = cluster(&[next, next]);
         assert_eq!(raised(&s, &[]), Some(NEWEST));
         assert_eq!(
-            ClusterState::default().next_level(NEWEST, &Told::new()),
+            ClusterState::default().next_level(NEWEST, &SupportedLevels::new()),
             None
         );
     }
@@ -234,44 +246,44 @@ mod tests {
     #[test]
     fn a_broker_that_started_since_makes_a_raise_void() {
         let mut s = cluster(&[NEW, NEW]);
-        let raise = s.next_level(NEWEST, &Told::new()).unwrap();
+        let raise = s.next_level(NEWEST, &SupportedLevels::new()).unwrap();
         assert_eq!(
             start(&mut s, 2, 2, OLD),
-            Answer::Registered { node: 2 },
+            CommandResult::Registered { node: 2 },
             "until the level has risen, it may go back"
         );
         assert_eq!(
             s.apply(raise),
-            Answer::Refused(Refusal::OtherBrokers),
+            CommandResult::Refused(Refusal::BrokerRestarted),
             "nobody may be left behind"
         );
         assert_eq!(s.features, OLD);
     }
 
     #[test]
-    fn a_state_that_came_by_an_older_build_is_made_whole_by_who_is_there() {
+    fn connected_brokers_supply_the_levels_that_an_older_builds_state_lacks() {
         // It has kept the starts, and not what the builds understand.
-        let mut handed_on = cluster(&[OLD, NEW]);
-        let mut whole = cluster(&[NEW, NEW]);
-        assert_eq!(raised(&handed_on, &[]), None);
+        let mut incomplete = cluster(&[OLD, NEW]);
+        let mut complete = cluster(&[NEW, NEW]);
+        assert_eq!(raised(&incomplete, &[]), None);
         assert_eq!(
-            raised(&handed_on, &[(10, 9, NEW)]),
+            raised(&incomplete, &[(10, 9, NEW)]),
             None,
             "of another start"
         );
-        let told = Told::from([(10, (1, NEW))]);
-        let raise = handed_on.next_level(NEWEST, &told).unwrap();
-        for s in [&mut handed_on, &mut whole] {
-            assert_eq!(s.apply(raise.clone()), Answer::Done);
+        let supported = SupportedLevels::from([(10, (1, NEW))]);
+        let raise = incomplete.next_level(NEWEST, &supported).unwrap();
+        for s in [&mut incomplete, &mut complete] {
+            assert_eq!(s.apply(raise.clone()), CommandResult::Done);
         }
-        assert_eq!(handed_on, whole, "whatever they differed in before");
+        assert_eq!(incomplete, complete, "whatever they differed in before");
     }
 
     #[test]
     fn a_decommissioned_broker_holds_nothing_back() {
         let mut s = cluster(&[NEW, OLD]);
-        let (node, duty) = (2, Duty::Leaving);
-        s.apply(Command::SetDuty { node, duty });
+        let (node, lifecycle) = (2, LifecycleState::Leaving);
+        s.apply(Command::SetLifecycle { node, lifecycle });
         assert_eq!(raised(&s, &[]), None, "it is still there");
         s.apply(Command::RemoveBroker { node });
         assert_eq!(raised(&s, &[]), Some(NEW));
@@ -280,13 +292,16 @@ mod tests {
     #[test]
     fn a_build_below_the_level_is_not_registered() {
         let mut s = cluster(&[NEW]);
-        s.apply(s.next_level(NEWEST, &Told::new()).unwrap());
+        s.apply(s.next_level(NEWEST, &SupportedLevels::new()).unwrap());
         for refused in [start(&mut s, 1, 2, OLD), start(&mut s, 2, 1, OLD)] {
             let (build, level) = (OLD, NEW);
             let why = Refusal::NewerBuildNeeded { build, level };
-            assert_eq!(refused, Answer::Refused(why));
+            assert_eq!(refused, CommandResult::Refused(why));
         }
-        assert_eq!(start(&mut s, 2, 1, NEW), Answer::Registered { node: 2 });
+        assert_eq!(
+            start(&mut s, 2, 1, NEW),
+            CommandResult::Registered { node: 2 }
+        );
     }
 
     #[test]
@@ -348,7 +363,7 @@ mod tests {
     #[test]
     fn the_level_and_the_builds_survive_their_encoding() {
         let mut s = cluster(&[NEW, NEWEST]);
-        s.apply(s.next_level(NEWEST, &Told::new()).unwrap());
+        s.apply(s.next_level(NEWEST, &SupportedLevels::new()).unwrap());
         assert_eq!(s.features, NEW);
         assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
     }

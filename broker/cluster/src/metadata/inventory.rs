@@ -111,7 +111,7 @@ impl StoredKind {
             resources_applied: _,
             cluster: _,
             brokers: _,
-            duties: _,
+            lifecycles: _,
             witnesses: _,
             certificates: _,
             removed: _,

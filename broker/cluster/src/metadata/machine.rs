@@ -4,7 +4,7 @@
 //! Invariant: it stops where the cluster's feature level rises above what this build understands.
 //! It would misread what follows.
 
-use super::command::{Answer, Command};
+use super::command::{Command, CommandResult};
 use super::level::FeatureLevel;
 use super::state::ClusterState;
 use bytes::Bytes;
@@ -55,7 +55,10 @@ impl ViewPublisher {
         let mut state = ClusterState::decode(state).map_err(|e| invalid("a peer's metadata", e))?;
         let (build, level) = (self.build, state.features);
         if level > build {
-            return Err(invalid("a peer's metadata", Outgrown { build, level }));
+            return Err(invalid(
+                "a peer's metadata",
+                UnsupportedLevel { build, level },
+            ));
         }
         state.applied = index;
         let is_newer = index > self.view.borrow().applied;
@@ -105,7 +108,7 @@ impl Metadata {
         let mut shown = self.state.clone();
         shown.features = level;
         self.publisher.view.send_replace(Arc::new(shown));
-        Err(invalid("metadata", Outgrown { build, level }))
+        Err(invalid("metadata", UnsupportedLevel { build, level }))
     }
 
     fn maybe_snapshot(&mut self, id: EntryId) {
@@ -122,14 +125,14 @@ impl Metadata {
     "this build understands feature level {build}, the cluster is at level {level}: a downgrade is not possible; \
      start the newer binary"
 )]
-pub struct Outgrown {
+pub struct UnsupportedLevel {
     pub build: FeatureLevel,
     pub level: FeatureLevel,
 }
 
 /// The part of a captured state that says whether the rest can be read.
 #[derive(Deserialize)]
-struct Level {
+struct StoredLevel {
     #[serde(default)]
     features: FeatureLevel,
 }
@@ -154,8 +157,8 @@ impl StateMachine for Metadata {
         let parts = [&entry.head[..], &entry.body[..]].concat();
         let command: Command =
             serde_json::from_slice(&parts).map_err(|e| invalid("metadata command", e))?;
-        let ends_here = matches!(command, Command::MetadataRecovered { .. });
-        let answer: Answer = self.state.apply(command);
+        let is_recovery = matches!(command, Command::MetadataRecovered { .. });
+        let result: CommandResult = self.state.apply(command);
         self.state.applied = entry.index;
         self.check(self.state.features)?;
         self.publish();
@@ -163,13 +166,13 @@ impl StateMachine for Metadata {
             term: entry.term,
             index: entry.index,
         };
-        match ends_here {
+        match is_recovery {
             // Older entries name voters that have forgotten what they had. From this snapshot on
             // nobody is sent them (`controller`).
             true => self.snapshot = Some((id, self.capture())),
             false => self.maybe_snapshot(id),
         }
-        serde_json::to_vec(&answer)
+        serde_json::to_vec(&result)
             .map(Bytes::from)
             .map_err(|e| invalid("answer", e))
     }
@@ -191,7 +194,7 @@ impl StateMachine for Metadata {
 
     fn restore(&mut self, state: Bytes, applied: Option<EntryId>) -> io::Result<()> {
         // Check the level first: the rest of a later level's state may not be readable here.
-        let level: Level = serde_json::from_slice(&state)
+        let level: StoredLevel = serde_json::from_slice(&state)
             .map_err(|e| invalid("the cluster's captured state", e))?;
         self.check(level.features)?;
         self.state =
@@ -263,7 +266,7 @@ mod tests {
     }
 
     /// A broker of a later build registers, and is alone in raising the level.
-    fn outgrow(metadata: &mut Metadata) -> io::Result<Bytes> {
+    fn raise_above_build(metadata: &mut Metadata) -> io::Result<Bytes> {
         let features = FeatureLevel::new(NEXT);
         let info = BrokerInfo {
             features,
@@ -277,7 +280,7 @@ mod tests {
         apply(metadata, 2, &raise)
     }
 
-    fn says_why(outcome: io::Result<impl Sized>, view: &View) {
+    fn assert_unsupported(outcome: io::Result<impl Sized>, view: &View) {
         let why = outcome.err().unwrap().to_string();
         let numbers = format!("understands feature level {BUILD}, the cluster is at level {NEXT}");
         assert!(
@@ -291,15 +294,15 @@ mod tests {
     #[test]
     fn a_level_beyond_this_build_stops_it_where_it_is_applied() {
         let (mut metadata, view) = Metadata::new(BUILD);
-        says_why(outgrow(&mut metadata), &view);
+        assert_unsupported(raise_above_build(&mut metadata), &view);
         let (mut newer, _) = Metadata::new(FeatureLevel::new(NEXT));
-        assert!(outgrow(&mut newer).is_ok());
+        assert!(raise_above_build(&mut newer).is_ok());
     }
 
     #[test]
     fn a_level_beyond_this_build_stops_it_before_the_rest_of_a_state_is_read() {
         let (mut metadata, view) = Metadata::new(BUILD);
         let unreadable = format!(r#"{{"features":{NEXT},"brokers":"otherwise"}}"#);
-        says_why(metadata.restore(unreadable.into(), None), &view);
+        assert_unsupported(metadata.restore(unreadable.into(), None), &view);
     }
 }

@@ -1,26 +1,29 @@
 //! Records which placements an operator chose, and keeps automatic repairs away from them. Pure, part of the state.
 
-use super::command::{Answer, Move, MoveRefusal, PlacementRepair};
+use super::command::{CommandResult, Move, MoveRefusal, PlacementRepair};
 use super::state::ClusterState;
 use std::sync::Arc;
 
-pub(super) fn set_manual_targets(state: &mut ClusterState, moves: Vec<Move>) -> Answer {
-    let refused = moves.into_iter().map(|wanted| {
-        let (id, index) = (wanted.topic.0, wanted.partition);
-        let refusal = state.set_target(wanted).err();
+pub(super) fn set_manual_targets(state: &mut ClusterState, moves: Vec<Move>) -> CommandResult {
+    let refused = moves.into_iter().map(|change| {
+        let (id, index) = (change.topic.0, change.partition);
+        let refusal = state.set_target(change).err();
         if let (None, Some(topic)) = (&refusal, state.topics.get_mut(&id)) {
             Arc::make_mut(topic).manually_placed.insert(index);
         }
         refusal
     });
-    Answer::Moves {
+    CommandResult::Moves {
         refused: refused.collect(),
     }
 }
 
-pub(super) fn repair_targets(state: &mut ClusterState, repairs: Vec<PlacementRepair>) -> Answer {
+pub(super) fn repair_targets(
+    state: &mut ClusterState,
+    repairs: Vec<PlacementRepair>,
+) -> CommandResult {
     let refused = repairs.into_iter().map(|one| repair(state, one).err());
-    Answer::Moves {
+    CommandResult::Moves {
         refused: refused.collect(),
     }
 }

@@ -1,19 +1,19 @@
 //! Applies the commands of mirroring. Each is carried out in full or not at all, and can be repeated.
 
-use super::command::{Answer, MirrorCommand, Refusal, TopicId, TopicRecord};
+use super::command::{CommandResult, MirrorCommand, Refusal, TopicId, TopicRecord};
 use super::mirror_state::{MirrorLink, MirrorState, MirrorTopic};
 use super::state::ClusterState;
 use std::sync::Arc;
 
 const LINKS_MAX: usize = 64;
 
-pub(super) fn apply_mirror(state: &mut ClusterState, command: MirrorCommand) -> Answer {
+pub(super) fn apply_mirror(state: &mut ClusterState, command: MirrorCommand) -> CommandResult {
     let mut next = state.clone();
     match apply(&mut next, command) {
         Ok(()) => *state = next,
-        Err(refusal) => return Answer::Refused(refusal),
+        Err(refusal) => return CommandResult::Refused(refusal),
     }
-    Answer::Done
+    CommandResult::Done
 }
 
 fn apply(state: &mut ClusterState, command: MirrorCommand) -> Result<(), Refusal> {
@@ -125,7 +125,7 @@ fn create_topic(
         }
     }
     match state.create(record) {
-        Answer::Refused(refusal) => Err(refusal),
+        CommandResult::Refused(refusal) => Err(refusal),
         _ => Ok(()),
     }
 }

@@ -15,23 +15,23 @@ pub use obstacle::PlacementObstacle;
 pub(crate) use space::{BrokerSpace, ClusterSpace};
 pub(crate) use spread::MoveCost;
 
-use super::command::Duty;
+use super::command::LifecycleState;
 use super::headroom::Headroom;
 use super::state::{ClusterState, Topic};
 
 /// Three replicas survive the loss of one; two would stop at it.
-pub(crate) const USUAL_REPLICATION: usize = 3;
+pub(crate) const DEFAULT_REPLICATION: usize = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    #[error("replication factor {wanted} is larger than the number of brokers, {brokers}")]
-    TooFewBrokers { wanted: usize, brokers: usize },
+    #[error("replication factor {factor} is larger than the number of brokers, {brokers}")]
+    TooFewBrokers { factor: usize, brokers: usize },
 }
 
 /// The replication factor of a topic whose creator chooses none.
 pub(crate) fn default_replication(state: &ClusterState, configured: i16) -> i16 {
     match (configured, state.data_brokers().count()) {
-        (0, USUAL_REPLICATION..) => USUAL_REPLICATION as i16,
+        (0, DEFAULT_REPLICATION..) => DEFAULT_REPLICATION as i16,
         (0, 2) if !state.witnesses.is_empty() => 2,
         (0, _) => 1,
         (configured, _) => configured,
@@ -42,7 +42,9 @@ pub(crate) fn default_replication(state: &ClusterState, configured: i16) -> i16 
 pub(crate) fn staying_brokers(state: &ClusterState) -> Vec<i32> {
     let nodes = state.brokers.keys().copied();
     nodes
-        .filter(|node| !state.is_witness(*node) && state.duty(*node) != Duty::Leaving)
+        .filter(|node| {
+            !state.is_witness(*node) && state.lifecycle(*node) != LifecycleState::Leaving
+        })
         .collect()
 }
 
@@ -59,10 +61,10 @@ pub fn place(
     headroom: &Headroom,
 ) -> Result<Vec<Vec<i32>>, PlacementError> {
     let nodes = state.brokers.keys().copied();
-    let accepting: Vec<i32> = nodes.filter(|node| state.takes_more(*node)).collect();
+    let accepting: Vec<i32> = nodes.filter(|node| state.accepts_replicas(*node)).collect();
     if replication > accepting.len() {
         return Err(PlacementError::TooFewBrokers {
-            wanted: replication,
+            factor: replication,
             brokers: accepting.len(),
         });
     }
@@ -151,8 +153,8 @@ mod tests {
         assert!(away.iter().all(|p| !p.contains(&2)), "{away:?}");
         let needed = super::place(&state, None, 4, 4, &|n| n != 2, &Headroom::default()).unwrap();
         assert!(needed.iter().all(|p| p[0] != 2), "{needed:?}");
-        let (node, duty) = (2, crate::Duty::Draining);
-        state.apply(Command::SetDuty { node, duty });
+        let (node, lifecycle) = (2, crate::LifecycleState::Draining);
+        state.apply(Command::SetLifecycle { node, lifecycle });
         assert!(place(&state, 1, 4).is_err());
         let placed = place(&state, 4, 3).unwrap();
         assert!(placed.iter().all(|p| !p.contains(&2)), "{placed:?}");
@@ -163,7 +165,7 @@ mod tests {
         assert_eq!(
             place(&brokers(&[None]), 1, 3),
             Err(PlacementError::TooFewBrokers {
-                wanted: 3,
+                factor: 3,
                 brokers: 1
             })
         );

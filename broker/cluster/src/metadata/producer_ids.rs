@@ -64,7 +64,7 @@ mod tests {
         let level = FeatureLevel::new(level);
         assert_eq!(
             state.apply(Command::RaiseFeatureLevel { level, starts }),
-            Answer::Done
+            CommandResult::Done
         );
     }
 
@@ -116,7 +116,7 @@ mod tests {
             },
             restore(None),
             restore(Some(Box::new(ClusterBackup::of(&cluster(DISK + 1, 16))))),
-            Command::Recover(Forced {
+            Command::Recover(ForcedRecovery {
                 topic: topic(1).id,
                 partition: 0,
                 recovery: Recovery {
@@ -142,7 +142,7 @@ mod tests {
             let mut state = cluster(DISK, level);
             let earlier = allocate(&mut state);
             assert!(is_tracked(&state, earlier));
-            assert_eq!(state.apply(command.clone()), Answer::Done);
+            assert_eq!(state.apply(command.clone()), CommandResult::Done);
             assert!(
                 !is_tracked(&state, state.next_producer_id - 1),
                 "{command:?}"
@@ -194,7 +194,7 @@ mod tests {
         for command in commands_that_lose_history() {
             let mut state = cluster(DISK, 15);
             assert_eq!(allocate(&mut state), PRODUCER_ID_BLOCK - 1);
-            assert_eq!(state.apply(command), Answer::Done);
+            assert_eq!(state.apply(command), CommandResult::Done);
             assert!(tracked_producer_ids(&state, "1").is_empty());
             assert!(
                 !String::from_utf8(state.encode().unwrap())

@@ -1,27 +1,27 @@
 //! Applies forced recoveries, of a partition or of the metadata itself.
 
-use super::command::{Answer, Forced, Refusal};
+use super::command::{CommandResult, ForcedRecovery, Refusal};
 use super::state::{ClusterState, Topic};
 use std::sync::Arc;
 
 /// How many generations of a partition there are for each generation of the metadata. Nobody
 /// recovers a partition that often.
-pub(crate) const GENERATIONS_APART: u32 = 1 << 16;
+pub(crate) const GENERATION_GAP: u32 = 1 << 16;
 
 /// Producer ids that are skipped when metadata is recovered: more than the lost part of it can have
 /// given out.
-pub(crate) const PRODUCER_IDS_APART: i64 = 1 << 40;
+pub(crate) const PRODUCER_ID_GAP: i64 = 1 << 40;
 
 /// How far the survivor's term is above every known term. What is left of the earlier generation
 /// may hold some elections before it learns of the recovery, and clients remember the epochs they
 /// saw.
-pub(crate) const TERMS_APART: u64 = 1_000;
+pub(crate) const TERM_GAP: u64 = 1_000;
 
 impl Topic {
     /// How often a partition was recovered by force since the last forced recovery of the metadata.
-    pub fn recoveries_lately(&self, index: i32) -> u32 {
+    pub fn recent_recoveries(&self, index: i32) -> u32 {
         let forced = self.recoveries.get(&index).filter(|r| !r.is_restore);
-        forced.map_or(0, |r| r.generation % GENERATIONS_APART)
+        forced.map_or(0, |r| r.generation % GENERATION_GAP)
     }
 
     /// The generation of a partition: each forced recovery raises it. Generations that lost
@@ -34,7 +34,7 @@ impl Topic {
 impl ClusterState {
     /// The generation of a partition that would begin if it was recovered by force now.
     pub fn next_generation(&self, topic: &Topic, index: i32) -> u32 {
-        let known = self.generation.saturating_mul(GENERATIONS_APART);
+        let known = self.generation.saturating_mul(GENERATION_GAP);
         topic.generation(index).max(known).saturating_add(1)
     }
 }
@@ -42,36 +42,36 @@ impl ClusterState {
 /// Decisions beyond this entry are lost, and new ones must not contradict them. So ids that may
 /// have been given are not given again, and no partition is founded again that may have moved
 /// away from here.
-pub(super) fn metadata_recovered(state: &mut ClusterState, generation: u32) -> Answer {
+pub(super) fn metadata_recovered(state: &mut ClusterState, generation: u32) -> CommandResult {
     state.generation = state.generation.max(generation);
-    state.next_producer_id += PRODUCER_IDS_APART;
+    state.next_producer_id += PRODUCER_ID_GAP;
     state.raise_producer_id_floor();
     for (_, topic) in &mut state.topics {
         let topic = Arc::make_mut(topic);
         topic.moved.extend(0..topic.partitions.len() as i32);
     }
-    Answer::Done
+    CommandResult::Done
 }
 
-pub(super) fn recover(state: &mut ClusterState, forced: Forced) -> Answer {
+pub(super) fn recover(state: &mut ClusterState, forced: ForcedRecovery) -> CommandResult {
     let (index, recovery) = (forced.partition, forced.recovery);
     let known = state.topics.get(&forced.topic.0);
     let next = known.map_or(0, |topic| state.next_generation(topic, index));
     let survivor = state.node_of(recovery.survivor);
     let Some(topic) = state.topics.get_mut(&forced.topic.0).map(Arc::make_mut) else {
-        return Answer::Refused(Refusal::UnknownTopic);
+        return CommandResult::Refused(Refusal::UnknownTopic);
     };
     let now = topic.generation(index);
     if recovery.generation != next {
-        return Answer::Refused(Refusal::Recovered { now });
+        return CommandResult::Refused(Refusal::Recovered { now });
     }
     if survivor.is_none() || survivor != forced.target.first().copied() {
         let node = forced.target.first().copied().unwrap_or_default();
-        return Answer::Refused(Refusal::UnknownBroker(node));
+        return CommandResult::Refused(Refusal::UnknownBroker(node));
     }
     let slot = usize::try_from(index).ok();
     let Some(slot) = slot.and_then(|i| topic.partitions.get_mut(i)) else {
-        return Answer::Refused(Refusal::UnknownTopic);
+        return CommandResult::Refused(Refusal::UnknownTopic);
     };
     // If the move is cancelled, only the survivor is left: no other replica has anything.
     let alone = vec![forced.target[0]];
@@ -86,5 +86,5 @@ pub(super) fn recover(state: &mut ClusterState, forced: Forced) -> Answer {
     topic.recoveries.insert(index, recovery);
     Arc::make_mut(&mut state.failovers).remove_partition(forced.topic, index);
     state.raise_producer_id_floor();
-    Answer::Done
+    CommandResult::Done
 }

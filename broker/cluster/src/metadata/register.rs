@@ -5,7 +5,7 @@
 //! witness in the place of a broker with partitions.
 //! Not here: who sends the registration (`start`), and who passes it on (`peer_requests`).
 
-use super::command::{Answer, BrokerInfo, Refusal, UNASSIGNED};
+use super::command::{BrokerInfo, CommandResult, Refusal, UNASSIGNED};
 use super::state::ClusterState;
 
 impl ClusterState {
@@ -18,12 +18,12 @@ impl ClusterState {
 
     /// A disk keeps the node id it was given. A new disk at the address of a known broker replaces that
     /// broker's, and takes its id; any other gets the next one.
-    pub(super) fn register(&mut self, info: BrokerInfo, witness: bool) -> Answer {
+    pub(super) fn register(&mut self, info: BrokerInfo, witness: bool) -> CommandResult {
         if self.removed.contains(&info.replica) {
-            return Answer::Refused(Refusal::Removed);
+            return CommandResult::Refused(Refusal::Removed);
         }
         if info.features < self.features {
-            return Answer::Refused(Refusal::NewerBuildNeeded {
+            return CommandResult::Refused(Refusal::NewerBuildNeeded {
                 build: info.features,
                 level: self.features,
             });
@@ -40,7 +40,7 @@ impl ClusterState {
                     ..info.clone()
                 })
         {
-            return Answer::Refused(Refusal::OldDisk {
+            return CommandResult::Refused(Refusal::OldDisk {
                 start: info.start,
                 known: known.start,
             });
@@ -51,11 +51,11 @@ impl ClusterState {
             None => self.last_node_id + 1,
         };
         if let Err(refusal) = self.set_role(node, witness) {
-            return Answer::Refused(refusal);
+            return CommandResult::Refused(refusal);
         }
         self.last_node_id = self.last_node_id.max(node);
         self.brokers.insert(node, BrokerInfo { id: node, ..info });
-        Answer::Registered { node }
+        CommandResult::Registered { node }
     }
 }
 
@@ -78,7 +78,7 @@ pub mod tests {
         }
     }
 
-    fn register(s: &mut ClusterState, info: BrokerInfo) -> Answer {
+    fn register(s: &mut ClusterState, info: BrokerInfo) -> CommandResult {
         s.apply(Command::RegisterBroker(info))
     }
 
@@ -87,15 +87,15 @@ pub mod tests {
         let mut s = ClusterState::default();
         assert_eq!(
             register(&mut s, broker(7, 1, "a:1")),
-            Answer::Registered { node: 1 }
+            CommandResult::Registered { node: 1 }
         );
         assert_eq!(
             register(&mut s, broker(8, 1, "b:1")),
-            Answer::Registered { node: 2 }
+            CommandResult::Registered { node: 2 }
         );
         assert_eq!(
             register(&mut s, broker(7, 2, "c:1")),
-            Answer::Registered { node: 1 }
+            CommandResult::Registered { node: 1 }
         );
     }
 
@@ -105,7 +105,7 @@ pub mod tests {
         register(&mut s, broker(7, 5, "a:1"));
         assert_eq!(
             register(&mut s, broker(9, 1, "a:1")),
-            Answer::Registered { node: 1 }
+            CommandResult::Registered { node: 1 }
         );
         assert_eq!(s.brokers[&1].replica, 9);
     }
@@ -116,11 +116,14 @@ pub mod tests {
         register(&mut s, broker(7, 5, "a:1"));
         assert_eq!(
             register(&mut s, broker(7, 5, "a:1")),
-            Answer::Registered { node: 1 }
+            CommandResult::Registered { node: 1 }
         );
         for start in [4, 5] {
             let old = register(&mut s, broker(7, start, "elsewhere:1"));
-            assert_eq!(old, Answer::Refused(Refusal::OldDisk { start, known: 5 }));
+            assert_eq!(
+                old,
+                CommandResult::Refused(Refusal::OldDisk { start, known: 5 })
+            );
         }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A restored partition begins as if it had been recovered by force: one replica gets the log, and the group grows from it.
 
-use super::command::{Answer, Recovery, Refusal, RemoteCommand, TopicId, TopicRecord};
-use super::recoveries::{PRODUCER_IDS_APART, TERMS_APART};
+use super::command::{CommandResult, Recovery, Refusal, RemoteCommand, TopicId, TopicRecord};
+use super::recoveries::{PRODUCER_ID_GAP, TERM_GAP};
 use super::remote_state::{ClusterBackup, RemoteLoss, ReplacedResources, TopicRestore};
 use super::state::ClusterState;
 use logd_base::access::{QuotaChange, UserChange};
@@ -16,7 +16,7 @@ const OWNERS_MAX: usize = 256;
 /// Part of the format. Beyond so many lost ranges in a partition, the nearest two are reported as one.
 const LOST_RANGES_MAX: usize = 32;
 
-pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> Answer {
+pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> CommandResult {
     match command {
         RemoteCommand::PinBucket(bucket) => Arc::make_mut(&mut state.remote).bucket = Some(bucket),
         RemoteCommand::AddOwner(token) => {
@@ -38,7 +38,7 @@ pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> 
                 *state = next;
                 record_losses(state, losses);
             }
-            Err(refusal) => return Answer::Refused(refusal),
+            Err(refusal) => return CommandResult::Refused(refusal),
         },
         RemoteCommand::Copied { topic, partition } => {
             let remote = Arc::make_mut(&mut state.remote);
@@ -70,7 +70,7 @@ pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> 
             }
         }
     }
-    Answer::Done
+    CommandResult::Done
 }
 
 fn record_losses(state: &mut ClusterState, new: Vec<RemoteLoss>) {
@@ -202,7 +202,7 @@ fn restore_topic(
     {
         return Err(Refusal::TopicExists);
     }
-    if let Answer::Refused(refusal) = state.create(record) {
+    if let CommandResult::Refused(refusal) = state.create(record) {
         return Err(refusal);
     }
     let mut topic = Arc::unwrap_or_clone(state.topics.remove(&id.0).ok_or(Refusal::UnknownTopic)?);
@@ -218,7 +218,7 @@ fn restore_topic(
                 .get(&first)
                 .ok_or(Refusal::UnknownBroker(first))?
                 .replica,
-            term: u64::from(last_epoch.unsigned_abs()) + TERMS_APART,
+            term: u64::from(last_epoch.unsigned_abs()) + TERM_GAP,
             manifest: None,
             is_restore: true,
         };
@@ -280,6 +280,6 @@ impl ClusterBackup {
             Arc::make_mut(&mut state.quotas).change(quota);
         }
         state.next_producer_id =
-            state.next_producer_id.max(self.next_producer_id) + PRODUCER_IDS_APART;
+            state.next_producer_id.max(self.next_producer_id) + PRODUCER_ID_GAP;
     }
 }

@@ -1,6 +1,6 @@
 //! Which partitions may continue on one of two replicas, and the commands that record it. Pure, part of the state.
 
-use super::command::{Answer, FailoverEnd, FailoverRequest, PartitionFence};
+use super::command::{CommandResult, FailoverEnd, FailoverRequest, PartitionFence};
 use super::failovers::Requester;
 use super::state::{ClusterState, Topic};
 use std::sync::Arc;
@@ -23,13 +23,13 @@ impl ClusterState {
     /// Whether a partition may fail over. One that should have three replicas never does, even while it has two.
     pub fn permits_failover(&self, topic: &Topic, partition: i32) -> bool {
         self.accepts_single_copy(topic)
-            && topic.replication.is_none_or(|wanted| wanted <= 2)
+            && topic.replication.is_none_or(|factor| factor <= 2)
             && topic.target(partition).is_some_and(|all| all.len() == 2)
     }
 
-    pub(super) fn fail_over(&mut self, request: &FailoverRequest) -> Answer {
+    pub(super) fn fail_over(&mut self, request: &FailoverRequest) -> CommandResult {
         let Some(broker) = self.brokers.values().find(|b| b.replica == request.disk) else {
-            return Answer::Done;
+            return CommandResult::Done;
         };
         let requester = Requester {
             registered_start: broker.start,
@@ -51,13 +51,13 @@ impl ClusterState {
                 Arc::make_mut(topic).moved.insert(fence.partition);
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
-    pub(super) fn end_failovers(&mut self, ends: &[FailoverEnd]) -> Answer {
+    pub(super) fn end_failovers(&mut self, ends: &[FailoverEnd]) -> CommandResult {
         let failovers = Arc::make_mut(&mut self.failovers);
         ends.iter().for_each(|end| failovers.end(end));
-        Answer::Done
+        CommandResult::Done
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
     use crate::metadata::command::{Alteration, Command, ConfigChange, TopicId};
     use crate::metadata::level::FeatureLevel;
-    use crate::metadata::targets::tests::{ask, cluster};
+    use crate::metadata::targets::tests::{cluster, reassign};
     use logd_base::config::topic::SINGLE_COPY;
     use logd_proto::Uuid;
 
@@ -118,7 +118,7 @@ mod tests {
         let defaults = &mut Arc::make_mut(&mut strict_default.settings).all;
         defaults.insert("min.insync.replicas".into(), "2".into());
         let mut growing = state.clone();
-        ask(&mut growing, Some(&[1, 2, 3]));
+        reassign(&mut growing, Some(&[1, 2, 3]));
         for mut refusing in [strict, strict_default, growing] {
             refusing.apply(request(10, 2));
             assert_eq!(survivor(&refusing), None);

@@ -37,7 +37,9 @@ pub(crate) fn stale_broker(state: &ClusterState, command: &Command) -> Option<i3
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::{Addition, Answer, BrokerInfo, Duty, Refusal, TopicId};
+    use crate::metadata::command::{
+        BrokerInfo, CommandResult, LifecycleState, PartitionAddition, Refusal, TopicId,
+    };
     use crate::metadata::level::FeatureLevel;
     use crate::metadata::register::tests::broker;
     use crate::metadata::targets::tests::cluster;
@@ -55,7 +57,7 @@ mod tests {
                 record: Box::new(record.clone()),
                 replaces: None,
             }),
-            Command::AddPartitions(Addition {
+            Command::AddPartitions(PartitionAddition {
                 topic: TopicId(Uuid::from_bytes([1; 16])),
                 first: 1,
                 partitions: record.partitions,
@@ -69,9 +71,9 @@ mod tests {
     fn a_plan_that_a_removal_or_a_new_disk_overtakes_in_the_log_is_refused() {
         let (node, features) = (4, FeatureLevel::REPLICA_PLACEMENT);
         let removal = vec![
-            Command::SetDuty {
+            Command::SetLifecycle {
                 node,
-                duty: Duty::Leaving,
+                lifecycle: LifecycleState::Leaving,
             },
             Command::RemoveBroker { node },
         ];
@@ -89,14 +91,18 @@ mod tests {
             for plan in plans() {
                 assert_eq!(
                     state.apply(plan),
-                    Answer::Refused(Refusal::UnknownBroker(node))
+                    CommandResult::Refused(Refusal::UnknownBroker(node))
                 );
             }
             assert_eq!(state, before);
 
             state.features = FeatureLevel::new(15);
             let [create, ..] = plans();
-            assert_eq!(state.apply(create), Answer::Done, "as in earlier releases");
+            assert_eq!(
+                state.apply(create),
+                CommandResult::Done,
+                "as in earlier releases"
+            );
         }
     }
 

@@ -6,7 +6,7 @@
 //! Not here: who proposes (`metadata_client`), where replicas go (`placement`), what runs on this broker (`reconcile`).
 
 use super::command::{
-    Answer, BrokerInfo, Duty, Refusal, TopicId, TopicRecord, UNASSIGNED, is_zero,
+    BrokerInfo, CommandResult, LifecycleState, Refusal, TopicId, TopicRecord, UNASSIGNED, is_zero,
 };
 use super::failovers::Failovers;
 use super::indexes::Indexes;
@@ -39,7 +39,7 @@ pub struct ClusterState {
     pub cluster: Option<String>,
     pub brokers: BTreeMap<i32, BrokerInfo>,
     /// The duties of brokers that are not active.
-    pub duties: BTreeMap<i32, Duty>,
+    pub lifecycles: BTreeMap<i32, LifecycleState>,
     /// The brokers that vote on the metadata and hold no partitions.
     pub witnesses: BTreeSet<i32>,
     /// The names in brokers' certificates by which they are known.
@@ -83,7 +83,7 @@ pub struct ClusterState {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Saved {
+struct StoredState {
     cluster: Option<String>,
     brokers: Vec<BrokerInfo>,
     topics: Vec<TopicRecord>,
@@ -100,8 +100,8 @@ struct Saved {
     last_node_id: i32,
     #[serde(default, skip_serializing_if = "is_zero")]
     epochs_used: i32,
-    #[serde(default)]
-    duties: BTreeMap<i32, Duty>,
+    #[serde(rename = "duties", default)]
+    lifecycles: BTreeMap<i32, LifecycleState>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     witnesses: BTreeSet<i32>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -136,12 +136,12 @@ struct Saved {
 
 impl Topic {
     /// The disks that a partition's group begins with; none if the group is known to exist.
-    pub fn founders(&self, state: &ClusterState, index: i32) -> BTreeSet<u64> {
+    pub fn initial_voters(&self, state: &ClusterState, index: i32) -> BTreeSet<u64> {
         let replicas = self.target(index).filter(|_| !self.moved.contains(&index));
         let disk = |node: &i32| {
             // Topics of brokers that were alone do not record it: then it is the disk that the
             // broker has now.
-            let recorded = self.born_on(index, *node);
+            let recorded = self.initial_disk(index, *node);
             recorded.or_else(|| Some(state.brokers.get(node)?.replica))
         };
         replicas
@@ -152,10 +152,10 @@ impl Topic {
     }
 
     /// The disk that founds a partition's group: the preferred leader's.
-    pub fn founder(&self, state: &ClusterState, index: i32) -> Option<u64> {
+    pub fn bootstrap_disk(&self, state: &ClusterState, index: i32) -> Option<u64> {
         let replicas = self.target(index).filter(|_| !self.moved.contains(&index));
         let first = replicas?.first()?;
-        let recorded = self.born_on(index, *first);
+        let recorded = self.initial_disk(index, *first);
         recorded.or_else(|| Some(state.brokers.get(first)?.replica))
     }
 }
@@ -200,17 +200,19 @@ impl ClusterState {
         self.topics.values().map(|t| t.partitions.len()).sum()
     }
 
-    pub(super) fn found(&mut self, cluster: String) -> Answer {
+    pub(super) fn bootstrap(&mut self, cluster: String) -> CommandResult {
         match &self.cluster {
-            Some(born) => Answer::Refused(Refusal::Founded(born.clone())),
+            Some(existing) => {
+                CommandResult::Refused(Refusal::AlreadyBootstrapped(existing.clone()))
+            }
             None => {
                 self.cluster = Some(cluster);
-                Answer::Done
+                CommandResult::Done
             }
         }
     }
 
-    pub(super) fn reaped(&mut self, ids: &[TopicId], node: Option<i32>) -> Answer {
+    pub(super) fn reaped(&mut self, ids: &[TopicId], node: Option<i32>) -> CommandResult {
         for id in ids {
             let left = self.tombstones.get_mut(&id.0);
             let gone = left.is_some_and(|left| match node {
@@ -224,20 +226,20 @@ impl ClusterState {
                 self.tombstones.remove(&id.0);
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
-    pub(super) fn create(&mut self, record: TopicRecord) -> Answer {
+    pub(super) fn create(&mut self, record: TopicRecord) -> CommandResult {
         // It was proposed again because the first answer was lost.
         if self.topics.contains_key(&record.id.0) {
-            return Answer::Done;
+            return CommandResult::Done;
         }
         if self.names.contains_key(record.name.as_str()) {
-            return Answer::Refused(Refusal::TopicExists);
+            return CommandResult::Refused(Refusal::TopicExists);
         }
         // A broker may have become a witness since the replicas were placed.
         if let Some(node) = self.witness_among(record.partitions.iter().flatten()) {
-            return Answer::Refused(Refusal::Witness(node));
+            return CommandResult::Refused(Refusal::Witness(node));
         }
         let epochs_after = self.epochs_used.max(record.epochs_after);
         match to_topic(TopicRecord {
@@ -247,9 +249,9 @@ impl ClusterState {
             Ok(topic) => {
                 self.names.insert(topic.name.as_str().into(), topic.id);
                 self.topics.insert(topic.id, Arc::new(topic));
-                Answer::Done
+                CommandResult::Done
             }
-            Err(why) => Answer::Refused(Refusal::Config(why)),
+            Err(why) => CommandResult::Refused(Refusal::Config(why)),
         }
     }
 
@@ -278,9 +280,9 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn delete(&mut self, id: Uuid, epoch: i32) -> Answer {
+    pub(super) fn delete(&mut self, id: Uuid, epoch: i32) -> CommandResult {
         let Some(topic) = self.topics.remove(&id) else {
-            return Answer::Refused(Refusal::UnknownTopic);
+            return CommandResult::Refused(Refusal::UnknownTopic);
         };
         self.epochs_used = self.epochs_used.max(epoch);
         self.names.remove(topic.name.as_str());
@@ -301,13 +303,13 @@ impl ClusterState {
         // Any broker may have held a replica before it was moved.
         self.tombstones
             .insert(id, self.brokers.keys().copied().collect());
-        Answer::Done
+        CommandResult::Done
     }
 
     /// # Errors
     /// Never in practice: every field encodes.
     pub fn encode(&self) -> Result<Vec<u8>, serde_json::Error> {
-        serde_json::to_vec(&Saved {
+        serde_json::to_vec(&StoredState {
             cluster: self.cluster.clone(),
             brokers: self.brokers.values().cloned().collect(),
             topics: self.topics.values().map(|t| to_record(t)).collect(),
@@ -318,7 +320,7 @@ impl ClusterState {
             topic_producer_floors: self.topic_producer_floors.clone(),
             last_node_id: self.last_node_id,
             epochs_used: self.epochs_used,
-            duties: self.duties.clone(),
+            lifecycles: self.lifecycles.clone(),
             witnesses: self.witnesses.clone(),
             certificates: self.certificates.clone(),
             removed: self.removed.clone(),
@@ -340,45 +342,48 @@ impl ClusterState {
     /// # Errors
     /// If the bytes are not an encoded state.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let saved: Saved = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
-        let brokers: BTreeMap<i32, BrokerInfo> =
-            saved.brokers.into_iter().map(|b| (b.id, b)).collect_btree();
-        let everybody: BTreeSet<i32> = brokers.keys().copied().collect_btree();
-        let mut unreaped = saved.unreaped.into_iter();
-        let tombstones = saved.tombstones.into_iter().map(|t| {
-            let left = unreaped.next().unwrap_or_else(|| everybody.clone());
+        let stored: StoredState = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
+        let brokers: BTreeMap<i32, BrokerInfo> = stored
+            .brokers
+            .into_iter()
+            .map(|b| (b.id, b))
+            .collect_btree();
+        let all_brokers: BTreeSet<i32> = brokers.keys().copied().collect_btree();
+        let mut unreaped = stored.unreaped.into_iter();
+        let tombstones = stored.tombstones.into_iter().map(|t| {
+            let left = unreaped.next().unwrap_or_else(|| all_brokers.clone());
             (t.0, left)
         });
         let mut state = Self {
-            cluster: saved.cluster,
+            cluster: stored.cluster,
             tombstones: tombstones.collect(),
-            next_producer_id: saved.next_producer_id,
-            producer_id_floor: saved.producer_id_floor,
-            topic_producer_floors: saved.topic_producer_floors,
-            last_node_id: saved
+            next_producer_id: stored.next_producer_id,
+            producer_id_floor: stored.producer_id_floor,
+            topic_producer_floors: stored.topic_producer_floors,
+            last_node_id: stored
                 .last_node_id
-                .max(everybody.last().copied().unwrap_or(UNASSIGNED)),
+                .max(all_brokers.last().copied().unwrap_or(UNASSIGNED)),
             brokers,
-            epochs_used: saved.epochs_used,
-            duties: saved.duties,
-            witnesses: saved.witnesses,
-            certificates: saved.certificates,
-            removed: saved.removed,
-            settings: Arc::new(saved.settings),
-            groups: Arc::new(saved.groups),
-            acls: Arc::new(saved.acls.into_iter().collect()),
-            users: Arc::new(saved.users),
-            quotas: Arc::new(saved.quotas),
-            failovers: Arc::new(saved.failovers),
-            access_keys: Arc::new(saved.access_keys),
-            remote: Arc::new(saved.remote),
-            mirrors: Arc::new(saved.mirrors),
-            resources_applied: saved.resources_applied,
-            features: saved.features,
-            generation: saved.generation,
+            epochs_used: stored.epochs_used,
+            lifecycles: stored.lifecycles,
+            witnesses: stored.witnesses,
+            certificates: stored.certificates,
+            removed: stored.removed,
+            settings: Arc::new(stored.settings),
+            groups: Arc::new(stored.groups),
+            acls: Arc::new(stored.acls.into_iter().collect()),
+            users: Arc::new(stored.users),
+            quotas: Arc::new(stored.quotas),
+            failovers: Arc::new(stored.failovers),
+            access_keys: Arc::new(stored.access_keys),
+            remote: Arc::new(stored.remote),
+            mirrors: Arc::new(stored.mirrors),
+            resources_applied: stored.resources_applied,
+            features: stored.features,
+            generation: stored.generation,
             ..Self::default()
         };
-        for record in saved.topics {
+        for record in stored.topics {
             let topic = to_topic(record)?;
             state.names.insert(topic.name.as_str().into(), topic.id);
             state.topics.insert(topic.id, Arc::new(topic));
@@ -400,7 +405,7 @@ fn to_topic(record: TopicRecord) -> Result<Topic, String> {
         moves: record.moves,
         moved: record.moved,
         manually_placed: record.manually_placed,
-        grown: record.grown,
+        added_disks: record.added_disks,
         recoveries: record.recoveries,
         epochs_after: record.epochs_after,
         config: Arc::new(config),
@@ -420,7 +425,7 @@ fn to_record(topic: &Topic) -> TopicRecord {
         moves: topic.moves.clone(),
         moved: topic.moved.clone(),
         manually_placed: topic.manually_placed.clone(),
-        grown: topic.grown.clone(),
+        added_disks: topic.added_disks.clone(),
         recoveries: topic.recoveries.clone(),
         epochs_after: topic.epochs_after,
         overrides: topic.overrides.clone(),
@@ -441,19 +446,25 @@ mod tests {
     #[test]
     fn a_name_belongs_to_one_topic_until_it_is_deleted() {
         let mut s = ClusterState::default();
-        assert_eq!(s.apply(Command::CreateTopic(record("a", 1))), Answer::Done);
+        assert_eq!(
+            s.apply(Command::CreateTopic(record("a", 1))),
+            CommandResult::Done
+        );
         assert_eq!(
             s.apply(Command::CreateTopic(record("a", 2))),
-            Answer::Refused(Refusal::TopicExists)
+            CommandResult::Refused(Refusal::TopicExists)
         );
         assert_eq!(
             s.apply(Command::DeleteTopic {
                 id: record("a", 1).id,
                 epoch: 0
             }),
-            Answer::Done
+            CommandResult::Done
         );
-        assert_eq!(s.apply(Command::CreateTopic(record("a", 2))), Answer::Done);
+        assert_eq!(
+            s.apply(Command::CreateTopic(record("a", 2))),
+            CommandResult::Done
+        );
         assert_eq!(s.topic("a").unwrap().id, Uuid::from_bytes([2; 16]));
     }
 
@@ -522,9 +533,9 @@ mod tests {
         });
         let (ids, node) = (vec![a], Some(1));
         s.apply(Command::Reaped { ids, node });
-        let (node, duty) = (2, Duty::Leaving);
-        s.apply(Command::SetDuty { node, duty });
-        assert_eq!(s.apply(Command::RemoveBroker { node }), Answer::Done);
+        let (node, lifecycle) = (2, LifecycleState::Leaving);
+        s.apply(Command::SetLifecycle { node, lifecycle });
+        assert_eq!(s.apply(Command::RemoveBroker { node }), CommandResult::Done);
         assert_eq!(s.tombstones, Tombstones::unit(b.0, BTreeSet::from([1])));
     }
 
@@ -536,31 +547,31 @@ mod tests {
             .collect();
         assert_eq!(
             firsts,
-            [0, 1_000, 2_000].map(|first| Answer::ProducerIds { first })
+            [0, 1_000, 2_000].map(|first| CommandResult::ProducerIds { first })
         );
     }
 
     #[test]
-    fn a_cluster_is_founded_once() {
+    fn a_cluster_is_bootstrapped_once() {
         let mut s = ClusterState::default();
         assert_eq!(
-            s.apply(Command::Found {
+            s.apply(Command::Bootstrap {
                 cluster: "x".into()
             }),
-            Answer::Done
+            CommandResult::Done
         );
         assert_eq!(
-            s.apply(Command::Found {
+            s.apply(Command::Bootstrap {
                 cluster: "y".into()
             }),
-            Answer::Refused(Refusal::Founded("x".into()))
+            CommandResult::Refused(Refusal::AlreadyBootstrapped("x".into()))
         );
     }
 
     #[test]
     fn the_state_survives_its_encoding() {
         let mut s = ClusterState::default();
-        s.apply(Command::Found {
+        s.apply(Command::Bootstrap {
             cluster: "x".into(),
         });
         s.apply(Command::CreateTopic(record("a", 1)));

@@ -4,7 +4,7 @@
 //! can be cancelled and shown; a partition whose replicas were ever changed is never founded again.
 //! Not here: who is a member of a group (its own log says so), and how it gets there (moves).
 
-use super::command::{Answer, Duty, Move, MoveRefusal, Refusal, TopicId};
+use super::command::{CommandResult, LifecycleState, Move, MoveRefusal, Refusal, TopicId};
 use super::state::{ClusterState, Topic};
 use logd_proto::collect::CollectBTree;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// A move that is under way, as Kafka shows it (KIP-455).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moving {
+pub struct Reassignment {
     /// The target replicas, then those that still leave.
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
@@ -30,16 +30,16 @@ impl Topic {
     }
 
     /// The move of a partition, if there is one.
-    pub fn moving(&self, index: i32) -> Option<Moving> {
+    pub fn reassignment(&self, index: i32) -> Option<Reassignment> {
         let (target, before) = (self.target(index)?, self.moves.get(&index)?);
-        let but = |these: &[i32], those: &[i32]| -> Vec<i32> {
+        let difference = |these: &[i32], those: &[i32]| -> Vec<i32> {
             let kept = these.iter().filter(|r| !those.contains(r));
             kept.copied().collect()
         };
-        let removing = but(before, target);
-        Some(Moving {
+        let removing = difference(before, target);
+        Some(Reassignment {
             replicas: target.iter().chain(&removing).copied().collect(),
-            adding: but(target, before),
+            adding: difference(target, before),
             removing,
         })
     }
@@ -47,8 +47,8 @@ impl Topic {
     /// A partition's replicas as clients are told: those it should have, and those that still
     /// leave.
     pub fn replicas(&self, index: i32) -> Vec<i32> {
-        let moving = self.moving(index).map(|m| m.replicas);
-        moving
+        let ongoing = self.reassignment(index).map(|m| m.replicas);
+        ongoing
             .or_else(|| self.target(index).cloned())
             .unwrap_or_default()
     }
@@ -73,28 +73,28 @@ impl Move {
 
 impl ClusterState {
     /// Everything that moves: topic, partition.
-    pub fn moving(&self) -> impl Iterator<Item = (&Arc<Topic>, i32)> {
+    pub fn reassignments(&self) -> impl Iterator<Item = (&Arc<Topic>, i32)> {
         let topics = self.topics.values();
         topics.flat_map(|t| t.moves.keys().map(move |index| (t, *index)))
     }
 
-    pub(super) fn set_targets(&mut self, moves: Vec<Move>) -> Answer {
+    pub(super) fn set_targets(&mut self, moves: Vec<Move>) -> CommandResult {
         let refused = moves.into_iter().map(|m| self.set_target(m).err());
-        Answer::Moves {
+        CommandResult::Moves {
             refused: refused.collect(),
         }
     }
 
-    pub(super) fn set_target(&mut self, wanted: Move) -> Result<(), MoveRefusal> {
-        let index = wanted.partition;
-        let topic = self.topics.get(&wanted.topic.0);
+    pub(super) fn set_target(&mut self, change: Move) -> Result<(), MoveRefusal> {
+        let index = change.partition;
+        let topic = self.topics.get(&change.topic.0);
         let topic = topic.ok_or(MoveRefusal::UnknownPartition)?;
         let now = topic
             .target(index)
             .ok_or(MoveRefusal::UnknownPartition)?
             .clone();
         let before = topic.moves.get(&index).cloned();
-        let (target, cancelled) = match (wanted.target, &before) {
+        let (target, cancelled) = match (change.target, &before) {
             (None, None) => return Err(MoveRefusal::NotMoving),
             (None, Some(before)) => (before.clone(), true),
             (Some(target), _) => {
@@ -105,10 +105,10 @@ impl ClusterState {
         };
         // A decommissioning or a new replication factor leaves the other replicas where an operator put them.
         let is_rebalanced = target.len() == now.len()
-            && now
-                .iter()
-                .any(|node| !target.contains(node) && self.duty(*node) != Duty::Leaving);
-        let Some(topic) = self.topics.get_mut(&wanted.topic.0).map(Arc::make_mut) else {
+            && now.iter().any(|node| {
+                !target.contains(node) && self.lifecycle(*node) != LifecycleState::Leaving
+            });
+        let Some(topic) = self.topics.get_mut(&change.topic.0).map(Arc::make_mut) else {
             return Err(MoveRefusal::UnknownPartition);
         };
         if target.len() != now.len() && !cancelled {
@@ -146,22 +146,25 @@ impl ClusterState {
             return invalid(Refusal::Witness(node).to_string());
         }
         let new = target.iter().filter(|n| !now.contains(n));
-        if let Some(leaving) = new.copied().find(|n| self.duty(*n) == Duty::Leaving) {
+        if let Some(leaving) = new
+            .copied()
+            .find(|n| self.lifecycle(*n) == LifecycleState::Leaving)
+        {
             return invalid(format!("broker {leaving} is being decommissioned"));
         }
         Ok(())
     }
 
-    pub(super) fn set_replication_factor(&mut self, topic: TopicId, factor: i16) -> Answer {
+    pub(super) fn set_replication_factor(&mut self, topic: TopicId, factor: i16) -> CommandResult {
         let Some(topic) = self.topics.get_mut(&topic.0) else {
-            return Answer::Refused(Refusal::UnknownTopic);
+            return CommandResult::Refused(Refusal::UnknownTopic);
         };
         Arc::make_mut(topic).replication = Some(factor);
-        Answer::Done
+        CommandResult::Done
     }
 
-    pub(super) fn moves_over(&mut self, over: Vec<Move>) -> Answer {
-        for reached in over {
+    pub(super) fn complete_moves(&mut self, moves: Vec<Move>) -> CommandResult {
+        for reached in moves {
             let topic = self.topics.get_mut(&reached.topic.0);
             let Some(topic) =
                 topic.filter(|t| t.target(reached.partition) == reached.target.as_ref())
@@ -173,7 +176,7 @@ impl ClusterState {
                 Arc::make_mut(topic).moves.remove(&reached.partition);
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 }
 
@@ -204,25 +207,25 @@ pub(crate) mod tests {
         s
     }
 
-    pub fn ask(s: &mut ClusterState, target: Option<&[i32]>) -> Option<MoveRefusal> {
+    pub fn reassign(s: &mut ClusterState, target: Option<&[i32]>) -> Option<MoveRefusal> {
         let moves = vec![Move {
             topic: id(),
             partition: 0,
             target: target.map(<[i32]>::to_vec),
         }];
         match s.apply(Command::SetTargets { moves }) {
-            Answer::Moves { mut refused } => refused.remove(0),
+            CommandResult::Moves { mut refused } => refused.remove(0),
             other => panic!("{other:?}"),
         }
     }
 
-    pub fn over(s: &mut ClusterState, target: &[i32]) {
-        let over = vec![Move {
+    pub fn complete(s: &mut ClusterState, target: &[i32]) {
+        let moves = vec![Move {
             topic: id(),
             partition: 0,
             target: Some(target.to_vec()),
         }];
-        s.apply(Command::MovesOver { over });
+        s.apply(Command::CompleteMoves { moves });
     }
 
     fn topic(s: &ClusterState) -> &Topic {
@@ -232,40 +235,40 @@ pub(crate) mod tests {
     #[test]
     fn a_move_shows_who_comes_and_who_goes_until_it_is_over() {
         let mut s = cluster(&[1, 2, 3]);
-        assert_eq!(ask(&mut s, Some(&[4, 2, 1])), None);
-        let moving = topic(&s).moving(0).unwrap();
+        assert_eq!(reassign(&mut s, Some(&[4, 2, 1])), None);
+        let ongoing = topic(&s).reassignment(0).unwrap();
         assert_eq!(
-            (moving.adding, moving.removing, moving.replicas),
+            (ongoing.adding, ongoing.removing, ongoing.replicas),
             (vec![4], vec![3], vec![4, 2, 1, 3])
         );
-        over(&mut s, &[1, 2, 3]);
-        assert!(topic(&s).moving(0).is_some(), "another target's end");
-        over(&mut s, &[4, 2, 1]);
-        assert_eq!(topic(&s).moving(0), None);
+        complete(&mut s, &[1, 2, 3]);
+        assert!(topic(&s).reassignment(0).is_some(), "another target's end");
+        complete(&mut s, &[4, 2, 1]);
+        assert_eq!(topic(&s).reassignment(0), None);
         assert_eq!(topic(&s).replicas(0), [4, 2, 1]);
     }
 
     #[test]
     fn cancelling_goes_back_to_where_it_was_before_the_first_of_several_moves() {
         let mut s = cluster(&[1]);
-        assert_eq!(ask(&mut s, None), Some(MoveRefusal::NotMoving));
-        ask(&mut s, Some(&[2]));
-        ask(&mut s, Some(&[3]));
-        assert_eq!(topic(&s).moving(0).unwrap().removing, [1]);
-        assert_eq!(ask(&mut s, None), None);
+        assert_eq!(reassign(&mut s, None), Some(MoveRefusal::NotMoving));
+        reassign(&mut s, Some(&[2]));
+        reassign(&mut s, Some(&[3]));
+        assert_eq!(topic(&s).reassignment(0).unwrap().removing, [1]);
+        assert_eq!(reassign(&mut s, None), None);
         assert_eq!(
-            (topic(&s).replicas(0), topic(&s).moving(0)),
+            (topic(&s).replicas(0), topic(&s).reassignment(0)),
             (vec![1], None)
         );
-        assert_eq!(ask(&mut s, None), Some(MoveRefusal::NotMoving));
+        assert_eq!(reassign(&mut s, None), Some(MoveRefusal::NotMoving));
     }
 
     #[test]
     fn another_order_of_the_same_brokers_is_no_move() {
         let mut s = cluster(&[1, 2]);
-        assert_eq!(ask(&mut s, Some(&[2, 1])), None);
+        assert_eq!(reassign(&mut s, Some(&[2, 1])), None);
         assert_eq!(
-            (topic(&s).replicas(0), topic(&s).moving(0)),
+            (topic(&s).replicas(0), topic(&s).reassignment(0)),
             (vec![2, 1], None)
         );
     }
@@ -274,26 +277,26 @@ pub(crate) mod tests {
     fn impossible_targets_are_refused() {
         let mut s = cluster(&[1]);
         for bad in [&[][..], &[1, 1], &[9]] {
-            let refused = ask(&mut s, Some(bad));
+            let refused = reassign(&mut s, Some(bad));
             assert!(matches!(refused, Some(MoveRefusal::Invalid(_))), "{bad:?}");
         }
     }
 
     #[test]
-    fn what_has_moved_is_never_founded_again() {
+    fn a_reassigned_partition_is_never_bootstrapped_again() {
         let mut s = cluster(&[1]);
-        assert_eq!(topic(&s).founder(&s, 0), Some(10));
-        ask(&mut s, Some(&[2]));
-        over(&mut s, &[2]);
-        ask(&mut s, Some(&[1]));
-        assert_eq!(topic(&s).founder(&s, 0), None);
-        assert!(topic(&s).founders(&s, 0).is_empty());
+        assert_eq!(topic(&s).bootstrap_disk(&s, 0), Some(10));
+        reassign(&mut s, Some(&[2]));
+        complete(&mut s, &[2]);
+        reassign(&mut s, Some(&[1]));
+        assert_eq!(topic(&s).bootstrap_disk(&s, 0), None);
+        assert!(topic(&s).initial_voters(&s, 0).is_empty());
     }
 
     #[test]
     fn moves_survive_the_states_encoding() {
         let mut s = cluster(&[1]);
-        ask(&mut s, Some(&[2, 3]));
+        reassign(&mut s, Some(&[2, 3]));
         assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
     }
 }

@@ -35,7 +35,7 @@ pub struct Topic {
     /// Partitions whose brokers an operator chose. No automatic repair changes them.
     pub manually_placed: BTreeSet<i32>,
     /// As `disks`, for the partitions from this number on, which were added later.
-    pub grown: BTreeMap<i32, BTreeMap<i32, u64>>,
+    pub added_disks: BTreeMap<i32, BTreeMap<i32, u64>>,
     /// Partitions that were recovered by force, and the last time of each.
     pub recoveries: BTreeMap<i32, Recovery>,
     /// Its leader epochs are above those of topics that were deleted before. Clients that knew one of the same name would

@@ -50,10 +50,10 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::{Answer, Duty, MoveRefusal};
-    use crate::metadata::targets::tests::{ask, cluster};
+    use crate::metadata::command::{CommandResult, LifecycleState, MoveRefusal};
+    use crate::metadata::targets::tests::{cluster, reassign};
 
-    fn restart(state: &mut ClusterState, node: i32, witness: bool) -> Answer {
+    fn restart(state: &mut ClusterState, node: i32, witness: bool) -> CommandResult {
         let mut info = state.brokers[&node].clone();
         info.start += 1;
         state.apply(Command::registration(info, witness))
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn only_a_broker_without_partitions_becomes_a_witness() {
         let mut state = cluster(&[1, 2]);
-        ask(&mut state, Some(&[1, 3]));
+        reassign(&mut state, Some(&[1, 3]));
         let before = state.clone();
         // Broker 2 still holds the replica that is being moved.
         for node in [2, 3] {
@@ -70,10 +70,16 @@ mod tests {
                 node,
                 partitions: 1,
             };
-            assert_eq!(restart(&mut state, node, true), Answer::Refused(refusal));
+            assert_eq!(
+                restart(&mut state, node, true),
+                CommandResult::Refused(refusal)
+            );
         }
         assert_eq!(state, before);
-        assert_eq!(restart(&mut state, 4, true), Answer::Registered { node: 4 });
+        assert_eq!(
+            restart(&mut state, 4, true),
+            CommandResult::Registered { node: 4 }
+        );
         assert_eq!(state.data_brokers().count(), 3);
         let decoded = ClusterState::decode(&state.encode().unwrap()).unwrap();
         assert_eq!(decoded, state);
@@ -83,14 +89,14 @@ mod tests {
     fn a_witness_accepts_no_replica_until_it_restarts_as_a_broker() {
         let mut state = cluster(&[1, 2]);
         restart(&mut state, 4, true);
-        for duty in [Duty::Draining, Duty::Active] {
-            state.apply(Command::SetDuty { node: 4, duty });
-            assert!(!state.takes_more(4));
+        for lifecycle in [LifecycleState::Draining, LifecycleState::Active] {
+            state.apply(Command::SetLifecycle { node: 4, lifecycle });
+            assert!(!state.accepts_replicas(4));
         }
-        let refused = ask(&mut state, Some(&[1, 4]));
+        let refused = reassign(&mut state, Some(&[1, 4]));
         assert!(matches!(refused, Some(MoveRefusal::Invalid(why)) if why.contains("witness")));
         restart(&mut state, 4, false);
-        assert!(state.takes_more(4));
-        assert_eq!(ask(&mut state, Some(&[1, 4])), None);
+        assert!(state.accepts_replicas(4));
+        assert_eq!(reassign(&mut state, Some(&[1, 4])), None);
     }
 }

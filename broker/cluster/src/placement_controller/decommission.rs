@@ -3,7 +3,7 @@
 use super::problems::{PlacementProblem, PlacementProblemKind};
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::table::LeaderTable;
-use crate::metadata::command::{Command, Duty};
+use crate::metadata::command::{Command, LifecycleState};
 use crate::metadata::placement::PlacementObstacle;
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
@@ -31,9 +31,9 @@ pub struct Decommissioner {
 }
 
 fn leaving_brokers(state: &ClusterState) -> Vec<i32> {
-    let nodes = state.duties.keys().copied();
+    let nodes = state.lifecycles.keys().copied();
     nodes
-        .filter(|node| state.duty(*node) == Duty::Leaving)
+        .filter(|node| state.lifecycle(*node) == LifecycleState::Leaving)
         .collect()
 }
 
@@ -90,7 +90,10 @@ impl Decommissioner {
         let (then, ReassignmentPlan { mut moves, blocked }) = planning.await?;
         let now = self.metadata.view();
         moves.retain(|planned| planned.current_target(&then) == planned.current_target(&now));
-        if !moves.is_empty() && now.duty(node) == Duty::Leaving && self.metadata.is_controller() {
+        if !moves.is_empty()
+            && now.lifecycle(node) == LifecycleState::Leaving
+            && self.metadata.is_controller()
+        {
             info!(
                 node,
                 partitions = moves.len(),

@@ -50,7 +50,7 @@ impl PlacementRepairer {
             let interval =
                 Duration::from_millis(self.settings.snapshot().config.balance.interval_ms);
             let waited = due_since.get_or_insert_with(Instant::now).elapsed();
-            if waited < REPAIR_DELAY.min(interval) || state.moving().next().is_some() {
+            if waited < REPAIR_DELAY.min(interval) || state.reassignments().next().is_some() {
                 continue;
             }
             let failure = self.start_round().await.err();
@@ -135,15 +135,15 @@ impl PlacementRepairer {
         let reason = self
             .pause_reason(state)
             .or_else(|| self.last_failure.lock().clone());
-        match (reason, state.moving().count()) {
+        match (reason, state.reassignments().count()) {
             (Some(reason), _) => format!("the automatic repair is paused: {reason}"),
             (None, 0) if self.metadata.is_controller() => {
                 "the automatic repair is about to start".into()
             }
             (None, 0) => "the controller has not reported on the automatic repair".into(),
-            (None, moving) => format!(
+            (None, count) => format!(
                 "the automatic repair waits for {}",
-                plural(moving, "reassignment")
+                plural(count, "reassignment")
             ),
         }
     }
@@ -152,10 +152,10 @@ impl PlacementRepairer {
 fn describe(first: MisplacedPartition<'_>, count: usize, status: &str) -> PlacementProblem {
     let (name, partitions) = (&first.topic.name, plural(count, "partition"));
     let (kind, defect, command) = match first.defect {
-        PlacementDefect::TooFewReplicas { wanted } => (
+        PlacementDefect::TooFewReplicas { required } => (
             PlacementProblemKind::InternalTopic,
-            format!("{name} has {partitions} with fewer than {wanted} replicas"),
-            format!("topic alter {name} -r {wanted}"),
+            format!("{name} has {partitions} with fewer than {required} replicas"),
+            format!("topic alter {name} -r {required}"),
         ),
         PlacementDefect::RackExposure => (
             PlacementProblemKind::RackExposure,

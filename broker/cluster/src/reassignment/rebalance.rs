@@ -10,7 +10,7 @@
 use super::plan::{PlanInput, ReassignmentPlan};
 use crate::metadata::command::{Command, Move};
 use crate::metadata::placement::{
-    ClusterSpace, Constraints, Layout, MoveCost, PlacementObstacle, USUAL_REPLICATION,
+    ClusterSpace, Constraints, DEFAULT_REPLICATION, Layout, MoveCost, PlacementObstacle,
     staying_brokers,
 };
 use crate::metadata::state::{ClusterState, Topic};
@@ -50,10 +50,10 @@ pub fn plan_rebalance(input: &PlanInput, default_replication: i16) -> RebalanceP
     after.apply(Command::SetTargets {
         moves: moves.clone(),
     });
-    let refused = plan(&after, None).into_iter().filter_map(|wanted| {
+    let refused = plan(&after, None).into_iter().filter_map(|planned| {
         let (key, brokers) = (
-            (wanted.topic.0, wanted.partition),
-            wanted.added_brokers(&after),
+            (planned.topic.0, planned.partition),
+            planned.added_brokers(&after),
         );
         let mut silent = brokers.clone();
         silent.retain(|node| !space.brokers.contains_key(node));
@@ -67,7 +67,7 @@ pub fn plan_rebalance(input: &PlanInput, default_replication: i16) -> RebalanceP
                 brokers,
             },
         };
-        Some((wanted, obstacle))
+        Some((planned, obstacle))
     });
     RebalancePlan {
         moves,
@@ -101,11 +101,11 @@ fn level(
 ) -> Vec<Move> {
     let mut layout = Layout::within(state, alive, space).by_count();
     for topic in state.topics.values() {
-        let wanted = wanted(topic, default_replication, layout.usable().len());
+        let factor = feasible_factor(topic, default_replication, layout.usable().len());
         for index in 0..topic.partitions.len() as i32 {
             let list = layout.open(Some(topic), index, Constraints::default());
             // The caller finds what is left undone by planning again without limits.
-            let _ = layout.grow_fully(list, wanted);
+            let _ = layout.grow_fully(list, factor);
             let _ = layout.spread_over_racks(list);
         }
     }
@@ -203,25 +203,25 @@ pub fn refill(
     let before = layout.replicas(list).iter().copied();
     let stay = before.filter(|n| *n != survivor && layout.usable().contains(n));
     layout.set(list, std::iter::once(survivor).chain(stay).collect());
-    let _ = layout.grow(list, wish(topic, default_replication));
+    let _ = layout.grow(list, desired_factor(topic, default_replication));
     layout.replicas(list).to_vec()
 }
 
 /// How many replicas are wanted, whether or not there are enough brokers.
-fn wish(topic: &Topic, default: i16) -> usize {
-    let usual = match usize::try_from(default) {
+fn desired_factor(topic: &Topic, default: i16) -> usize {
+    let fallback = match usize::try_from(default) {
         Ok(configured) if configured > 0 => configured,
-        _ => USUAL_REPLICATION,
+        _ => DEFAULT_REPLICATION,
     };
-    let wish = topic.replication.and_then(|r| usize::try_from(r).ok());
-    wish.unwrap_or(usual)
+    let factor = topic.replication.and_then(|r| usize::try_from(r).ok());
+    factor.unwrap_or(fallback)
 }
 
 /// How many replicas a topic's partitions should have; 0 if there are too few brokers for that.
-fn wanted(topic: &Topic, default: i16, brokers: usize) -> usize {
-    let wish = wish(topic, default);
+fn feasible_factor(topic: &Topic, default: i16, brokers: usize) -> usize {
+    let factor = desired_factor(topic, default);
     // Two replicas where three are wanted are no better than one: either's loss stops both.
-    if wish <= brokers { wish } else { 0 }
+    if factor <= brokers { factor } else { 0 }
 }
 
 #[cfg(test)]

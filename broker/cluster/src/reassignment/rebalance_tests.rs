@@ -1,7 +1,7 @@
 //! The planner under random clusters, and the cases that have names.
 
 use super::*;
-use crate::metadata::command::{BrokerInfo, Command, Duty, Move, TopicRecord};
+use crate::metadata::command::{BrokerInfo, Command, LifecycleState, Move, TopicRecord};
 use crate::metadata::register;
 use logd_proto::Uuid;
 use proptest::prelude::*;
@@ -55,7 +55,7 @@ pub(super) fn carry_out(s: &mut ClusterState, moves: Vec<Move>) {
     s.apply(Command::SetTargets {
         moves: moves.clone(),
     });
-    s.apply(Command::MovesOver { over: moves });
+    s.apply(Command::CompleteMoves { moves });
 }
 
 fn counts(s: &ClusterState) -> (Vec<usize>, Vec<usize>) {
@@ -78,9 +78,9 @@ fn what_one_broker_held_grows_to_three_replicas_and_is_led_by_all() {
 }
 
 #[test]
-fn a_wish_is_kept_and_two_brokers_are_no_reason_to_grow() {
-    let wish = topic(1, vec![vec![1], vec![2], vec![3]], Some(1));
-    let s = cluster(&[None, None, None], vec![wish]);
+fn a_chosen_factor_is_kept_and_two_brokers_are_no_reason_to_grow() {
+    let chosen = topic(1, vec![vec![1], vec![2], vec![3]], Some(1));
+    let s = cluster(&[None, None, None], vec![chosen]);
     assert_eq!(plan(&s, &|_| true, 0), []);
     let s = cluster(&[None, None], vec![topic(1, vec![vec![1], vec![2]], None)]);
     assert_eq!(plan(&s, &|_| true, 0), []);
@@ -112,7 +112,7 @@ fn replicas_that_share_a_rack_are_parted() {
 }
 
 #[test]
-fn leadership_goes_round_corners() {
+fn leaderships_are_spread_through_intermediate_brokers() {
     // 1 leads too much and shares nothing with 3; 2 leads as much as it should and shares with both.
     let partitions = vec![vec![1, 2], vec![1, 2], vec![1, 2], vec![2, 3], vec![2, 3]];
     let mut s = cluster(&[None, None, None], vec![topic(1, partitions, Some(2))]);
@@ -123,11 +123,11 @@ fn leadership_goes_round_corners() {
 }
 
 #[test]
-fn a_broker_that_leaves_is_emptied_as_far_as_there_is_room() {
+fn a_leaving_broker_is_emptied_as_far_as_other_brokers_allow() {
     let partitions = vec![vec![1, 2], vec![4, 1], vec![1, 2, 3, 4]];
     let mut s = cluster(&[None; 4], vec![topic(1, partitions, None)]);
-    let (node, duty) = (1, Duty::Leaving);
-    s.apply(Command::SetDuty { node, duty });
+    let (node, lifecycle) = (1, LifecycleState::Leaving);
+    s.apply(Command::SetLifecycle { node, lifecycle });
     let moves = evacuate(&input(&s, &|_| true), 1).moves;
     assert_eq!(moves.len(), 2, "{moves:?}");
     carry_out(&mut s, moves);
@@ -139,17 +139,17 @@ prop_compose! {
     pub(super) fn clusters()(brokers in 1..7i32)(
         racks in prop::collection::vec(prop::option::of(0..3u8), brokers as usize),
         dead in prop::collection::btree_set(1..=brokers, 0..=(brokers as usize / 2)),
-        duties in prop::collection::vec(0..6u8, brokers as usize),
+        lifecycles in prop::collection::vec(0..6u8, brokers as usize),
         topics in prop::collection::vec(
             (prop::option::of(1..4i16), prop::collection::vec(
                 prop::sample::subsequence((1..=brokers).collect::<Vec<_>>(), 1..=(brokers as usize).min(3))
                     .prop_shuffle(), 1..8)), 0..4),
     ) -> (ClusterState, BTreeSet<i32>) {
-        let topics = topics.into_iter().zip(1..).map(|((wish, p), n)| topic(n, p, wish));
+        let topics = topics.into_iter().zip(1..).map(|((chosen, p), n)| topic(n, p, chosen));
         let mut s = cluster(&racks, topics.collect());
-        for (duty, node) in duties.into_iter().zip(1..) {
-            let duty = match duty { 0 => Duty::Draining, 1 => Duty::Leaving, _ => Duty::Active };
-            s.apply(Command::SetDuty { node, duty });
+        for (lifecycle, node) in lifecycles.into_iter().zip(1..) {
+            let lifecycle = match lifecycle { 0 => LifecycleState::Draining, 1 => LifecycleState::Leaving, _ => LifecycleState::Active };
+            s.apply(Command::SetLifecycle { node, lifecycle });
         }
         (s, dead)
     }
@@ -173,14 +173,14 @@ proptest! {
             prop_assert!(new.len() >= old.len());
             prop_assert!(racks_of(&before, new) >= racks_of(&before, old), "{old:?} -> {new:?}");
             for added in new.iter().filter(|n| !old.contains(n)) {
-                prop_assert!(alive(*added) && before.takes_more(*added));
+                prop_assert!(alive(*added) && before.accepts_replicas(*added));
             }
             prop_assert_ne!(old, new);
         }
-        let answer = after.apply(Command::SetTargets { moves: moves.clone() });
-        let refused = matches!(answer, crate::metadata::command::Answer::Moves { refused } if refused.iter().any(Option::is_some));
+        let result = after.apply(Command::SetTargets { moves: moves.clone() });
+        let refused = matches!(result, crate::metadata::command::CommandResult::Moves { refused } if refused.iter().any(Option::is_some));
         prop_assert!(!refused);
-        after.apply(Command::MovesOver { over: moves });
+        after.apply(Command::CompleteMoves { moves });
         prop_assert_eq!(plan(&after, &alive, 0), vec![]);
     }
 

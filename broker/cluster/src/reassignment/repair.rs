@@ -3,7 +3,7 @@
 use super::plan::{PlanInput, ReassignmentPlan};
 use crate::metadata::command::TopicId;
 use crate::metadata::placement::{
-    Constraints, MoveCost, USUAL_REPLICATION, default_replication, staying_brokers,
+    Constraints, DEFAULT_REPLICATION, MoveCost, default_replication, staying_brokers,
 };
 use crate::metadata::state::{ClusterState, Topic};
 use logd_base::config::replication::ClusterSize;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PlacementDefect {
     /// An internal topic has fewer replicas than it would be created with now.
-    TooFewReplicas { wanted: usize },
+    TooFewReplicas { required: usize },
     /// One rack holds a majority, or every copy, and another placement would avoid that.
     RackExposure,
 }
@@ -66,10 +66,12 @@ fn internal_factor(
         automatic_factor: default_replication(state, 0),
         brokers,
     };
-    let usual = size
+    let default = size
         .raised_factor(config, &topic.name)
         .unwrap_or(size.default_factor(config));
-    let factor = topic.replication.map_or(usual, |chosen| chosen.min(usual));
+    let factor = topic
+        .replication
+        .map_or(default, |chosen| chosen.min(default));
     usize::try_from(factor).unwrap_or(0).min(brokers)
 }
 
@@ -90,18 +92,18 @@ pub fn misplaced_partitions<'a>(
         if state.remote.restores.contains_key(&TopicId(topic.id)) {
             continue;
         }
-        let wanted = match topic.internal {
+        let required = match topic.internal {
             true => internal_factor(state, topic, config, brokers.len()),
             false => 0,
         };
-        let defect_of = |replicas: &Vec<i32>| match replicas.len() < wanted {
-            true => Some(PlacementDefect::TooFewReplicas { wanted }),
+        let defect_of = |replicas: &Vec<i32>| match replicas.len() < required {
+            true => Some(PlacementDefect::TooFewReplicas { required }),
             false => is_exposed(state, racks.as_ref()?, replicas)
                 .then_some(PlacementDefect::RackExposure),
         };
         for (target, index) in topic.partitions.iter().zip(0..) {
             // Two replicas stop when either fails, unless the operator also permits a single copy.
-            let needs_decision = target.len() < wanted && wanted < USUAL_REPLICATION;
+            let needs_decision = target.len() < required && required < DEFAULT_REPLICATION;
             let is_manual = needs_decision || topic.manually_placed.contains(&index);
             let (defect, repair) = match (
                 defect_of(target),
@@ -149,7 +151,7 @@ pub fn plan_repairs(
         };
         let list = layout.open(Some(topic), index, constraints);
         let result = match defect {
-            PlacementDefect::TooFewReplicas { wanted } => layout.grow_fully(list, wanted),
+            PlacementDefect::TooFewReplicas { required } => layout.grow_fully(list, required),
             PlacementDefect::RackExposure => {
                 let result = layout.spread_over_racks(list);
                 moves_left -= usize::from(layout.replicas(list) != topic.replicas(index));

@@ -3,7 +3,9 @@
 use super::space_tests::{measured, received};
 use super::spread_tests::all_lists;
 use super::tests::{carry_out, cluster, input, topic};
-use crate::metadata::command::{Command, Duty, Move, PlacementRepair, TopicId, TopicRecord};
+use crate::metadata::command::{
+    Command, LifecycleState, Move, PlacementRepair, TopicId, TopicRecord,
+};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::state::ClusterState;
 use crate::reassignment::repair::RepairMode::{self, Automatic, InProgress, Manual};
@@ -55,10 +57,10 @@ fn exposed() -> ClusterState {
 #[test]
 fn internal_topics_grow_with_the_cluster_and_others_do_not() {
     let mut state = internal(3, None);
-    let over = repairs(&state);
+    let moves = repairs(&state);
     state.apply(repair_command(&state));
     assert_eq!(modes(&state), [InProgress; 3]);
-    state.apply(Command::MovesOver { over });
+    state.apply(Command::CompleteMoves { moves });
     assert_eq!(modes(&state), []);
     assert!(all_lists(&state).iter().map(Vec::len).eq([3, 3, 3, 1]));
     assert_eq!(state.topic("t1").unwrap().replication, None);
@@ -122,7 +124,7 @@ fn a_factor_that_is_chosen_during_planning_stands() {
         replication_factor: 1,
     });
     state.apply(repair);
-    assert_eq!(state.moving().count(), 0);
+    assert_eq!(state.reassignments().count(), 0);
 }
 
 #[test]
@@ -208,7 +210,7 @@ fn an_earlier_placement_without_racks_stays_manual_through_a_decommissioning() {
             .map(|b| (b.replica, b.start))
             .collect(),
     });
-    state.duties.insert(3, Duty::Leaving);
+    state.lifecycles.insert(3, LifecycleState::Leaving);
     let change = Move {
         topic: TopicId(state.topic("t1").unwrap().id),
         partition: 0,

@@ -54,7 +54,7 @@ pub fn cluster_space(
             let is_in_sync = |node: &i32| {
                 claim
                     .as_ref()
-                    .is_some_and(|c| c.node == *node || c.is_kept_by(state, &[*node]))
+                    .is_some_and(|c| c.node == *node || c.is_in_sync_on(state, &[*node]))
             };
             // After a cancellation or a second move, the leader may be in neither replica list.
             let mut holders = topic.replicas(index);
@@ -86,13 +86,13 @@ pub fn cluster_space(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::targets::tests::{ask, cluster};
+    use crate::metadata::targets::tests::{cluster, reassign};
     use bytes::Bytes;
 
     /// One partition moves from broker 1 to brokers 2 and 3. The brokers report these sizes of it.
     fn measured(sizes: &[(i32, u64)]) -> ClusterSpace {
         let mut state = cluster(&[1]);
-        ask(&mut state, Some(&[2, 3]));
+        reassign(&mut state, Some(&[2, 3]));
         let report = |bytes| PartitionLoadResponse {
             disk_total_bytes: 1_000_000,
             disk_free_bytes: 1_000,
@@ -109,7 +109,7 @@ mod tests {
             voters: vec![10],
             in_sync: vec![10],
             learners: vec![20],
-            settled_at: 1,
+            membership_version: 1,
         };
         let reports = sizes.iter().map(|(node, bytes)| (*node, report(*bytes)));
         cluster_space(&state, &reports.collect(), &|_, _| Some(claim.clone()))

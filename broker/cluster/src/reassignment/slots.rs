@@ -4,7 +4,7 @@ use logd_proto::Uuid;
 use std::collections::BTreeMap;
 
 /// The partitions of one leader that are copied at once. Repairs may begin although moves take up this number.
-pub const MOVING_AT_ONCE: usize = 16;
+pub const CONCURRENT_COPIES_MAX: usize = 16;
 
 /// Ordered by urgency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ impl<T> CopySlots<T> {
                 } else {
                     0
                 };
-            if ahead >= MOVING_AT_ONCE {
+            if ahead >= CONCURRENT_COPIES_MAX {
                 break;
             }
             self.occupy(kind);

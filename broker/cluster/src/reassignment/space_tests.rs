@@ -41,7 +41,7 @@ pub(super) fn received(input: &PlanInput, moves: &[Move]) -> BTreeMap<i32, u64> 
     let (space, mut received) = (input.space.as_ref().unwrap(), BTreeMap::new());
     for planned in moves {
         for node in planned.added_brokers(&input.state) {
-            assert!(input.is_alive(node) && input.state.takes_more(node));
+            assert!(input.is_alive(node) && input.state.accepts_replicas(node));
             *received.entry(node).or_default() +=
                 space.partition_bytes[&(planned.topic.0, planned.partition)];
         }

@@ -30,8 +30,8 @@ pub fn next_step(
         return None;
     }
     let members: BTreeSet<DiskId> = now.voters.union(&now.learners).copied().collect_btree();
-    let wanted = voters.union(learners);
-    if let Some(new) = wanted.copied().find(|r| !members.contains(r)) {
+    let desired = voters.union(learners);
+    if let Some(new) = desired.copied().find(|r| !members.contains(r)) {
         return Some(Step::AddLearner(new));
     }
     let caught_up = |r: &DiskId| now.voters.contains(r) || now.is_caught_up(*r);
@@ -53,59 +53,59 @@ pub fn leave_joint(now: &Members, me: DiskId) -> Option<Step> {
     voters.cloned().map(Step::SetVoters)
 }
 
-/// What the leader `me` of a partition's group should do next so that `wanted` are its members. If
-/// `me` is to leave, the first of `wanted` that can lead takes over. Nothing is begun with a disk
+/// What the leader `me` of a partition's group should do next so that `target` are its members. If
+/// `me` is to leave, the first of `target` that can lead takes over. Nothing is begun with a disk
 /// that is away: until it is back, only lost voters are replaced. Without a live majority no step could commit.
 pub fn partition_step(
     now: &Members,
-    wanted: &[DiskId],
+    target: &[DiskId],
     me: DiskId,
     alive: impl Fn(DiskId) -> bool,
 ) -> Option<Step> {
-    let voters: BTreeSet<DiskId> = wanted.iter().copied().collect_btree();
+    let voters: BTreeSet<DiskId> = target.iter().copied().collect_btree();
     if now.changing || voters.is_empty() {
         return leave_joint(now, me);
     }
-    let there = |r: &DiskId| *r == me || alive(*r);
-    if !is_majority(&now.voters, there) {
+    let is_up = |r: &DiskId| *r == me || alive(*r);
+    if !is_majority(&now.voters, is_up) {
         return None;
     }
-    if let Some(new) = wanted.iter().find(|r| !now.contains(**r) && alive(**r)) {
+    if let Some(new) = target.iter().find(|r| !now.contains(**r) && alive(**r)) {
         return Some(Step::AddLearner(*new));
     }
     if now.voters == voters {
         return now.learners.first().copied().map(Step::RemoveLearner);
     }
     let can_commit = |r: &DiskId| *r == me || (alive(*r) && now.is_caught_up(*r));
-    let ready = |r: &DiskId| now.voters.contains(r) || (there(r) && may_vote(now, *r));
-    if !wanted.iter().all(ready) {
+    let ready = |r: &DiskId| now.voters.contains(r) || (is_up(r) && may_vote(now, *r));
+    if !target.iter().all(ready) {
         // A repair does not wait for the other targets of a move.
         let lost = now
             .voters
             .iter()
-            .find(|r| !voters.contains(r) && !there(r))?;
-        let rebuilt = wanted
+            .find(|r| !voters.contains(r) && !is_up(r))?;
+        let rebuilt = target
             .iter()
             .find(|r| now.learners.contains(r) && ready(r))?;
         let kept = now.voters.iter().filter(|r| *r != lost);
-        return vote(
+        return change_voters(
             now,
             kept.chain([rebuilt]).copied().collect_btree(),
             can_commit,
         );
     }
     if voters.contains(&me) {
-        return vote(now, voters, can_commit);
+        return change_voters(now, voters, can_commit);
     }
-    let can_lead = |r: &&DiskId| now.voters.contains(r) && there(r) && now.is_caught_up(**r);
-    let candidates: Vec<DiskId> = wanted.iter().filter(can_lead).copied().collect();
+    let can_lead = |r: &&DiskId| now.voters.contains(r) && is_up(r) && now.is_caught_up(**r);
+    let candidates: Vec<DiskId> = target.iter().filter(can_lead).copied().collect();
     match candidates.is_empty() {
         false => Some(Step::TransferLeadership(candidates)),
-        true => vote(now, voters.into_iter().chain([me]).collect(), can_commit),
+        true => change_voters(now, voters.into_iter().chain([me]).collect(), can_commit),
     }
 }
 
-/// Whether a learner has caught up, and holds the entry that added it, which a returning replica needs to vote (`heal`).
+/// Whether a learner has caught up, and holds the entry that added it, which a returning replica needs to vote (`rebuild`).
 fn may_vote(now: &Members, learner: DiskId) -> bool {
     let matched = now.matched.get(&learner);
     now.is_caught_up(learner) && matched.is_some_and(|at| at + 1 >= now.membership_version)
@@ -116,22 +116,22 @@ fn may_vote(now: &Members, learner: DiskId) -> bool {
 /// reassignment may wait for a dead broker indefinitely.
 pub fn restore_voter_count(
     now: &Members,
-    wanted: &[DiskId],
+    target: &[DiskId],
     original_replicas: usize,
     me: DiskId,
     alive: impl Fn(DiskId) -> bool,
 ) -> Option<Step> {
     if now.changing
-        || now.voters.len() >= original_replicas.min(wanted.len())
+        || now.voters.len() >= original_replicas.min(target.len())
         || !is_majority(&now.voters, |disk| alive(*disk))
     {
         return None;
     }
     let is_ready = |disk: &&DiskId| alive(**disk) && may_vote(now, **disk);
-    let targets = wanted.iter().filter(|disk| now.learners.contains(disk));
+    let targets = target.iter().filter(|disk| now.learners.contains(disk));
     let promoted = targets.chain(&now.learners).filter(is_ready).take(1);
     let voters = now.voters.iter().chain(promoted).copied().collect_btree();
-    vote(now, voters, |disk| {
+    change_voters(now, voters, |disk| {
         *disk == me || (alive(*disk) && now.is_caught_up(*disk))
     })
 }
@@ -140,15 +140,15 @@ pub fn restore_voter_count(
 /// live replicas if they are a majority, and adds the others when they return. No voter is omitted.
 pub fn restore_targets(
     now: &Members,
-    wanted: Vec<DiskId>,
+    target: Vec<DiskId>,
     alive: impl Fn(DiskId) -> bool,
 ) -> Vec<DiskId> {
-    let mut available = wanted.clone();
+    let mut available = target.clone();
     available.retain(|disk| now.voters.contains(disk) || alive(*disk));
-    let only_grows = now.voters.iter().all(|voter| wanted.contains(voter));
-    match only_grows && 2 * available.len() > wanted.len() {
+    let only_grows = now.voters.iter().all(|voter| target.contains(voter));
+    match only_grows && 2 * available.len() > target.len() {
         true => available,
-        false => wanted,
+        false => target,
     }
 }
 
@@ -156,24 +156,24 @@ pub fn restore_targets(
 /// and fewer voters than its assigned replicas. While one of those is away, the live ones vote beside the current voters.
 pub fn interim_targets(
     now: &Members,
-    wanted: Vec<DiskId>,
+    target: Vec<DiskId>,
     alive: impl Fn(DiskId) -> bool,
 ) -> Vec<DiskId> {
-    let missing = wanted
+    let missing = target
         .iter()
         .copied()
         .filter(|disk| !now.voters.contains(disk));
     let (mut live, away): (Vec<_>, Vec<_>) = missing.partition(|disk| alive(*disk));
     // A lost voter is replaced first.
     if live.is_empty() || away.is_empty() || !now.voters.iter().all(|voter| alive(*voter)) {
-        return wanted;
+        return target;
     }
     live.extend(&now.voters);
     live
 }
 
 /// A change of voters needs a caught-up majority of the new ones. Once its entry is appended, nothing commits without them.
-fn vote(
+fn change_voters(
     now: &Members,
     voters: BTreeSet<DiskId>,
     can_commit: impl Fn(&DiskId) -> bool,
@@ -195,8 +195,8 @@ fn metadata_seats(brokers: usize) -> usize {
 /// How many brokers should vote on metadata and do not yet. Until it is 0, the group survives fewer
 /// failures than it is built for. A voter whose disk no broker has any more does not count.
 pub fn missing_metadata_voters(now: &Members, brokers: &BTreeSet<DiskId>) -> usize {
-    let there = now.voters.intersection(brokers).count();
-    let missing = metadata_seats(brokers.len()).saturating_sub(there);
+    let present = now.voters.intersection(brokers).count();
+    let missing = metadata_seats(brokers.len()).saturating_sub(present);
     // Until a change is committed, the new voters may not count yet.
     missing.max(usize::from(now.changing))
 }
@@ -212,7 +212,7 @@ pub fn metadata_voters(
     me: DiskId,
     alive: impl Fn(DiskId) -> bool,
 ) -> BTreeSet<DiskId> {
-    let room = metadata_seats(brokers.len());
+    let seats = metadata_seats(brokers.len());
     let votes = |r: &DiskId| now.voters.contains(r);
     let ready = |r: &DiskId| now.learners.contains(r) && now.is_caught_up(*r) && alive(*r);
     let mut candidates: Vec<DiskId> = brokers
@@ -222,10 +222,10 @@ pub fn metadata_voters(
         .collect();
     candidates.sort_by_key(|r| (*r != me, !(votes(r) && alive(*r)), !votes(r), *r));
     let seated = candidates.iter().filter(|r| witnesses.contains(r));
-    let seated: BTreeSet<DiskId> = seated.copied().take(room / 2).collect_btree();
+    let seated: BTreeSet<DiskId> = seated.copied().take(seats / 2).collect_btree();
     candidates.sort_by_key(|r| (*r != me, !seated.contains(r)));
-    candidates.truncate(room);
-    if candidates.len() == room {
+    candidates.truncate(seats);
+    if candidates.len() == seats {
         candidates.into_iter().collect()
     } else {
         now.voters.clone()
@@ -297,9 +297,9 @@ mod tests {
         );
         let behind = members(&[1], &[2], &[(2, 10)]);
         assert_eq!(next_step(&behind, &set(&[1, 2]), &set(&[])), None);
-        let there = members(&[1], &[2], &[(2, 990)]);
+        let caught_up = members(&[1], &[2], &[(2, 990)]);
         assert_eq!(
-            next_step(&there, &set(&[1, 2]), &set(&[])),
+            next_step(&caught_up, &set(&[1, 2]), &set(&[])),
             Some(Step::SetVoters(set(&[1, 2])))
         );
     }
@@ -344,8 +344,8 @@ mod tests {
         assert_eq!(next(&members(&[1, 2, 3], &[4], &caught_up)), None);
     }
 
-    fn step(now: &Members, wanted: &[u64], dead: &[u64]) -> Option<Step> {
-        partition_step(now, wanted, 1, |r| !dead.contains(&r))
+    fn step(now: &Members, target: &[u64], dead: &[u64]) -> Option<Step> {
+        partition_step(now, target, 1, |r| !dead.contains(&r))
     }
 
     #[test]
@@ -380,12 +380,12 @@ mod tests {
         now.membership_version = 996;
         assert_eq!(step(&now, &[1, 2], &[]), None);
         now.matched.insert(2, 995);
-        let vote = Some(Step::SetVoters(set(&[1, 2])));
-        assert_eq!(step(&now, &[1, 2], &[]), vote);
+        let promotion = Some(Step::SetVoters(set(&[1, 2])));
+        assert_eq!(step(&now, &[1, 2], &[]), promotion);
     }
 
     #[test]
-    fn a_leader_that_leaves_hands_over_to_one_that_stays() {
+    fn a_leader_that_is_removed_transfers_to_a_voter_that_stays() {
         let now = members(&[1, 2, 3], &[4], &[(2, 1_000), (3, 1_000), (4, 1_000)]);
         assert_eq!(
             step(&now, &[4, 3, 2], &[]),
@@ -454,9 +454,9 @@ mod tests {
     fn a_wiped_disk_is_replaced_by_the_new_one() {
         let old = members(&[1, 2, 3], &[], &[(2, 1_000)]);
         assert_eq!(step(&old, &[1, 2, 9], &[3]), Some(Step::AddLearner(9)));
-        let there = members(&[1, 2, 3], &[9], &[(2, 1_000), (9, 1_000)]);
+        let caught_up = members(&[1, 2, 3], &[9], &[(2, 1_000), (9, 1_000)]);
         assert_eq!(
-            step(&there, &[1, 2, 9], &[3]),
+            step(&caught_up, &[1, 2, 9], &[3]),
             Some(Step::SetVoters(set(&[1, 2, 9])))
         );
     }
@@ -476,10 +476,10 @@ mod tests {
     /// Seed 546 of the simulation.
     #[test]
     fn a_shrunk_partition_regains_its_voters_while_a_move_waits_for_a_dead_broker() {
-        let wanted = [6, 3, 4, 5];
+        let target = [6, 3, 4, 5];
         let next = |now: &Members, original| {
-            assert_eq!(step(now, &wanted, &[6]), None);
-            restore_voter_count(now, &wanted, original, 1, |disk| disk != 6)
+            assert_eq!(step(now, &target, &[6]), None);
+            restore_voter_count(now, &target, original, 1, |disk| disk != 6)
         };
         let matched = [(2, 1_000), (3, 10), (4, 1_000), (5, 1_000)];
         let shrunk = members(&[1, 2], &[3, 4, 5], &matched);
@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_metadata_voter_makes_room() {
+    fn a_replaced_metadata_voter_gives_up_its_vote() {
         let now = members(&[1, 2, 3], &[4], &[(4, 1_000)]);
         assert_eq!(
             metadata_voters(&now, &set(&[1, 2, 4]), &set(&[]), 1, |_| true),

@@ -71,7 +71,7 @@ impl ReplicaController {
             });
             for (id, (partition, step)) in schedule.start(found.due, now) {
                 if id.1 == Cause::PreferredLeader {
-                    preferred.note_transfer(now);
+                    preferred.record_transfer(now);
                 }
                 actions.spawn(self.clone().execute(id, partition, step));
             }
@@ -152,9 +152,9 @@ impl ReplicaController {
         }
     }
 
-    async fn record_completed(self: Arc<Self>, over: Vec<Move>) {
-        let (partitions, metadata) = (over.len(), &self.leadership.metadata);
-        match metadata.propose(Command::MovesOver { over }).await {
+    async fn record_completed(self: Arc<Self>, moves: Vec<Move>) {
+        let (partitions, metadata) = (moves.len(), &self.leadership.metadata);
+        match metadata.propose(Command::CompleteMoves { moves }).await {
             Ok(()) => info!(partitions, "reassignments completed"),
             Err(error) => debug!(%error, "cannot record completed reassignments; retrying later"),
         }

@@ -4,7 +4,7 @@ use super::schedule::{ActionId, ActionSchedule, Cause};
 use crate::failover::host::TwoReplicaFailover;
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::policy::transfer::{TransferReason, drain_candidates, preferred_transferee};
-use crate::metadata::command::{Duty, Move, TopicId};
+use crate::metadata::command::{LifecycleState, Move, TopicId};
 use crate::metadata::state::ClusterState;
 use crate::reassignment::copies::{CopyMonitor, CopyTotals, count_copies};
 use crate::reassignment::moves::{GroupFacts, MemberChange, disks_of, next_member_change};
@@ -99,7 +99,7 @@ impl Scan<'_> {
         let (leadership, state) = (self.leadership, self.state);
         let voters = partition.raft().members().voters.into_iter();
         let healthy = voters.filter(|disk| {
-            let is_active = |node| state.duty(node) == Duty::Active;
+            let is_active = |node| state.lifecycle(node) == LifecycleState::Active;
             *disk != leadership.metadata.disk()
                 && state.node_of(*disk).is_none_or(is_active)
                 && TransferReason::Degraded.accepts(leadership.detector.health(*disk))
@@ -131,7 +131,9 @@ impl Scan<'_> {
             may_promote: &|disk| self.failover.may_promote(disk),
         });
         // A drain does not wait for a copy. A broker that is being decommissioned is the source of its copies.
-        if change.is_none() || state.duty(node) == Duty::Draining && !members.changing {
+        if change.is_none()
+            || state.lifecycle(node) == LifecycleState::Draining && !members.changing
+        {
             let candidates = drain_candidates(state, node, &assigned, &members, is_alive);
             self.add_transfer(partition, Cause::Drain, candidates);
         }

@@ -15,14 +15,14 @@
 //! its messages carry the old generation, and whoever knows the new one ignores them
 //! (`raft::exchange`).
 //! Metadata that was recovered may be older than a partition's last move. If nothing of a replica
-//! lies here, it may have left, and an older build may have thrown it away without a note (`heal`).
+//! lies here, it may have left, and an older build may have thrown it away without a note (`rebuild`).
 //! Such a replica begins when its group has a leader, and votes once it holds the entry that names
 //! the members. Otherwise replicas that have forgotten everything could elect one that was away
 //! during the move, and everything that was acknowledged since would be lost.
 //! Not here: whether to recover, and from what (`forced_recovery::rules`).
 
-use super::heal;
-use super::notes;
+use super::markers;
+use super::rebuild;
 use crate::data_dir::DataDir;
 use crate::leaders::table::Claim;
 use crate::metadata::command::Recovery;
@@ -40,39 +40,39 @@ use tracing::warn;
 const FOLDER: &str = "generations";
 
 /// Two writes, on a disk that may be slow or full: other partitions wait to be opened meanwhile.
-pub(crate) const FORCE_PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A generation of a partition's group, or the one that the disk has noted for its replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Era {
+pub(crate) struct GenerationStart {
     pub generation: u32,
     /// A replica may vote from this term of the generation on; 0 if the term was not noted.
-    #[serde(default)]
-    pub begins: u64,
+    #[serde(rename = "begins", default)]
+    pub first_term: u64,
 }
 
 /// What is to be done with a replica before it is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    Open(Era),
+enum OpenDecision {
+    Open(GenerationStart),
     /// Nothing of it is here: it begins empty in this generation.
-    Begin(Era),
+    Create(GenerationStart),
     /// It survives: it becomes the only voter, in this term or a later one.
-    Survive {
+    Promote {
         term: u64,
     },
     /// It is of an earlier generation, and the new one has no leader yet.
     Wait,
     /// It is of an earlier generation, and this one has a leader.
-    Replace(Era),
+    Replace(GenerationStart),
 }
 
 /// What the leader of a partition says of its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Led {
-    era: Era,
+pub(super) struct LeaderReport {
+    start: GenerationStart,
     /// The index of the committed entry that names the members; none while they are being changed.
-    pub named: Option<u64>,
+    pub membership_index: Option<u64>,
 }
 
 /// A replica that is to be opened, and what is known of its partition.
@@ -83,80 +83,87 @@ pub(super) struct Replica {
     pub recovery: Option<Recovery>,
     pub epochs_after: i32,
     /// What its leader says, if one is known.
-    pub led: Option<Led>,
+    pub leader: Option<LeaderReport>,
     /// This broker should have it; otherwise it is only left on the disk.
-    pub wanted: bool,
+    pub is_assigned: bool,
     /// The metadata was recovered after the group was founded. Even if nothing lies here now, a
     /// replica may have been here before.
-    pub may_have_left: bool,
+    pub may_have_moved: bool,
 }
 
-impl Led {
-    pub fn by(claim: &Claim) -> Self {
+impl LeaderReport {
+    pub fn of(claim: &Claim) -> Self {
         Self {
-            era: Era {
+            start: GenerationStart {
                 generation: claim.generation,
-                begins: claim.term,
+                first_term: claim.term,
             },
-            named: claim.settled_at.checked_sub(1),
+            membership_index: claim.membership_version.checked_sub(1),
         }
     }
 }
 
 impl Replica {
     /// The generation that the metadata knows.
-    fn told(&self) -> Era {
-        self.recovery.map_or_else(Era::default, |r| Era {
-            generation: r.generation,
-            begins: r.term,
-        })
+    fn in_metadata(&self) -> GenerationStart {
+        self.recovery
+            .map_or_else(GenerationStart::default, |r| GenerationStart {
+                generation: r.generation,
+                first_term: r.term,
+            })
     }
 
     /// Which entry a replica must hold before it votes, if it may have forgotten everything; none
     /// until a leader says it.
-    fn floor(&self, era: Era) -> Option<u64> {
-        let led = self.led.filter(|l| l.era.generation == era.generation);
-        Some(led?.named?.max(heal::FIRST))
+    fn floor(&self, start: GenerationStart) -> Option<u64> {
+        let leader = self
+            .leader
+            .filter(|r| r.start.generation == start.generation);
+        Some(leader?.membership_index?.max(rebuild::FLOOR_MIN))
     }
 }
 
-fn later(one: Era, other: Era) -> Era {
+fn later(one: GenerationStart, other: GenerationStart) -> GenerationStart {
     match one.generation >= other.generation {
         true => one,
         false => other,
     }
 }
 
-fn judge(replica: &Replica, noted: Era, lies: bool) -> Verdict {
-    let (told, led) = (replica.told(), replica.led.map(|led| led.era));
+fn decide(replica: &Replica, stored: GenerationStart, has_log: bool) -> OpenDecision {
+    let (recorded, leader) = (replica.in_metadata(), replica.leader.map(|r| r.start));
     // Metadata that was recovered may know less than the leaders, and less than the notes here.
-    let latest = later(told, led.unwrap_or_default());
-    if lies && noted.generation > latest.generation {
-        return match noted.begins {
-            0 => Verdict::Wait,
-            _ => Verdict::Open(noted),
+    let latest = later(recorded, leader.unwrap_or_default());
+    if has_log && stored.generation > latest.generation {
+        return match stored.first_term {
+            0 => OpenDecision::Wait,
+            _ => OpenDecision::Open(stored),
         };
     }
-    if noted.generation == latest.generation {
-        let known = if noted.begins > 0 { noted } else { latest };
-        return Verdict::Open(later(told, known));
+    if stored.generation == latest.generation {
+        let known = if stored.first_term > 0 {
+            stored
+        } else {
+            latest
+        };
+        return OpenDecision::Open(later(recorded, known));
     }
     let survivor = replica.recovery.filter(|r| {
         r.survivor == replica.disk
             && r.generation == latest.generation
-            && latest.generation > noted.generation
+            && latest.generation > stored.generation
     });
-    match (survivor, lies) {
-        (Some(recovery), true) => Verdict::Survive {
+    match (survivor, has_log) {
+        (Some(recovery), true) => OpenDecision::Promote {
             term: recovery.term,
         },
         // It had a log when it was chosen as the survivor, and the log is gone.
-        (Some(_), false) => Verdict::Wait,
-        (None, false) => Verdict::Begin(latest),
-        (None, true) if led.is_some_and(|led| led.generation == latest.generation) => {
-            Verdict::Replace(latest)
+        (Some(_), false) => OpenDecision::Wait,
+        (None, false) => OpenDecision::Create(latest),
+        (None, true) if leader.is_some_and(|start| start.generation == latest.generation) => {
+            OpenDecision::Replace(latest)
         }
-        (None, true) => Verdict::Wait,
+        (None, true) => OpenDecision::Wait,
     }
 }
 
@@ -164,13 +171,13 @@ fn judge(replica: &Replica, noted: Era, lies: bool) -> Verdict {
 ///
 /// # Errors
 /// If there is a note and it cannot be read.
-pub(crate) fn noted(data_dir: &DataDir, key: LogKey) -> io::Result<Era> {
-    let note = notes::read(data_dir, FOLDER, key)?;
-    Ok(note.unwrap_or_default())
+pub(crate) fn stored_generation(data_dir: &DataDir, key: LogKey) -> io::Result<GenerationStart> {
+    let marker = markers::read(data_dir, FOLDER, key)?;
+    Ok(marker.unwrap_or_default())
 }
 
-fn note(data_dir: &DataDir, key: LogKey, era: Era) -> io::Result<()> {
-    notes::write(data_dir, FOLDER, key, &era)
+fn store(data_dir: &DataDir, key: LogKey, start: GenerationStart) -> io::Result<()> {
+    markers::write(data_dir, FOLDER, key, &start)
 }
 
 /// Deletes the notes about these topics, which are deleted. Notes about replicas that are elsewhere
@@ -179,19 +186,19 @@ fn note(data_dir: &DataDir, key: LogKey, era: Era) -> io::Result<()> {
 /// # Errors
 /// If a note stays.
 pub(super) fn forget_topics(data_dir: &DataDir, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
-    notes::forget_topics(data_dir, FOLDER, topics)
+    markers::forget_topics(data_dir, FOLDER, topics)
 }
 
 /// A log that may be opened.
-pub(super) struct Ready {
+pub(super) struct OpenedLog {
     pub log: Log,
     /// The index that it must reach before it votes.
     pub floor: u64,
-    pub era: Era,
+    pub start: GenerationStart,
 }
 
 enum Prepared {
-    Ready(Ready),
+    Ready(OpenedLog),
     Survivor { log: Log, term: u64 },
     Nothing,
 }
@@ -200,13 +207,13 @@ enum Prepared {
 ///
 /// # Errors
 /// If the log or its notes cannot be read or written: all of it is tried again.
-pub(super) async fn bring(
+pub(super) async fn open_log(
     data_dir: DataDir,
     disk: Disk,
     options: LogOptions,
     replica: Replica,
     bucket: Option<&dyn RemoteStorage>,
-) -> Result<Option<Ready>, String> {
+) -> Result<Option<OpenedLog>, String> {
     let (dir, on) = (data_dir.clone(), disk.clone());
     let prepared =
         run_step_blocking(async move { prepare(&dir, &on, options, &replica).await }).await?;
@@ -225,28 +232,28 @@ pub(super) async fn bring(
         bucket,
     );
     // What was written by then does no harm: the next try does all of it again.
-    let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
-    let forced =
-        forced.map_err(|_| format!("its disk or the bucket took more than {FORCE_PATIENCE:?}"))?;
+    let forced = tokio::time::timeout(PROMOTION_TIMEOUT, forced).await;
+    let forced = forced
+        .map_err(|_| format!("its disk or the bucket took more than {PROMOTION_TIMEOUT:?}"))?;
     let term = forced.map_err(|e| format!("it cannot become the only voter: {e}"))?;
-    let era = Era {
-        generation: replica.told().generation,
-        begins: term,
+    let start = GenerationStart {
+        generation: replica.in_metadata().generation,
+        first_term: term,
     };
     let bounds = log.bounds();
     run_step_blocking(async move {
         // Entries that the survivor had lost before are lost for good, so it need not reach its old
         // floor.
-        heal::forget(&data_dir, replica.key).map_err(said)?;
-        note(&data_dir, replica.key, era).map_err(said)
+        rebuild::forget(&data_dir, replica.key).map_err(marker_error)?;
+        store(&data_dir, replica.key, start).map_err(marker_error)
     })
     .await?;
     let floor = 0;
     if recovery.is_restore {
-        return Ok(Some(Ready { log, floor, era }));
+        return Ok(Some(OpenedLog { log, floor, start }));
     }
     metrics::partition_forced();
-    let generation = era.generation;
+    let generation = start.generation;
     warn!(
         log = %replica.key,
         generation,
@@ -254,7 +261,7 @@ pub(super) async fn bring(
         end_offset = bounds.end_offset,
         "a partition was recovered by force from this replica: records held only by other replicas are lost"
     );
-    Ok(Some(Ready { log, floor, era }))
+    Ok(Some(OpenedLog { log, floor, start }))
 }
 
 async fn run_step_blocking<T: Send + 'static>(
@@ -264,7 +271,7 @@ async fn run_step_blocking<T: Send + 'static>(
     done.unwrap_or_else(|e| Err(e.to_string()))
 }
 
-fn said(error: io::Error) -> String {
+fn marker_error(error: io::Error) -> String {
     format!("its generation marker file: {error}")
 }
 
@@ -275,45 +282,45 @@ async fn prepare(
     replica: &Replica,
 ) -> Result<Prepared, String> {
     let key = replica.key;
-    let known = noted(data_dir, key).map_err(said)?;
+    let known = stored_generation(data_dir, key).map_err(marker_error)?;
     let bounds = disk.log(key).map(|log| log.bounds());
     let holds = bounds.as_ref().is_some_and(|b| b.last.is_some());
-    let open = |era: Era| async move {
-        if holds || may_begin(data_dir, replica, era)? {
-            let (log, floor) = heal::open(data_dir, disk, key, options).await?;
-            return Ok(Prepared::Ready(Ready { log, floor, era }));
+    let open = |start: GenerationStart| async move {
+        if holds || may_begin(data_dir, replica, start)? {
+            let (log, floor) = rebuild::open(data_dir, disk, key, options).await?;
+            return Ok(Prepared::Ready(OpenedLog { log, floor, start }));
         }
         Ok(Prepared::Nothing)
     };
-    let begin = |era: Era| async move {
-        if era.generation <= known.generation {
-            note(data_dir, key, era).map_err(said)?;
-            return open(era).await;
+    let begin = |start: GenerationStart| async move {
+        if start.generation <= known.generation {
+            store(data_dir, key, start).map_err(marker_error)?;
+            return open(start).await;
         }
         // Nothing that it had or promised in an earlier generation counts in this one.
-        heal::forget(data_dir, key).map_err(said)?;
-        note(data_dir, key, era).map_err(said)?;
-        let (log, floor) = heal::open(data_dir, disk, key, options).await?;
-        Ok(Prepared::Ready(Ready { log, floor, era }))
+        rebuild::forget(data_dir, key).map_err(marker_error)?;
+        store(data_dir, key, start).map_err(marker_error)?;
+        let (log, floor) = rebuild::open(data_dir, disk, key, options).await?;
+        Ok(Prepared::Ready(OpenedLog { log, floor, start }))
     };
-    match judge(replica, known, bounds.is_some()) {
-        Verdict::Open(era) => {
-            if era.generation > replica.told().generation {
+    match decide(replica, known, bounds.is_some()) {
+        OpenDecision::Open(start) => {
+            if start.generation > replica.in_metadata().generation {
                 warn!(
                     log = %key,
-                    generation = era.generation,
+                    generation = start.generation,
                     "the metadata has no record of this replica's forced recovery; keeping the replica"
                 );
             }
-            if known.begins == 0 && era.begins > 0 {
+            if known.first_term == 0 && start.first_term > 0 {
                 // Metadata that is recovered later may not know it any more.
-                note(data_dir, key, era).map_err(said)?;
+                store(data_dir, key, start).map_err(marker_error)?;
             }
-            open(era).await
+            open(start).await
         }
-        Verdict::Wait => Ok(Prepared::Nothing),
-        Verdict::Begin(era) => begin(era).await,
-        Verdict::Survive { term } => {
+        OpenDecision::Wait => Ok(Prepared::Nothing),
+        OpenDecision::Create(start) => begin(start).await,
+        OpenDecision::Promote { term } => {
             let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
             // If the log was open until now, it must go on where it stood, not at the last
             // checkpoint.
@@ -322,14 +329,14 @@ async fn prepare(
             }
             Ok(Prepared::Survivor { log, term })
         }
-        Verdict::Replace(era) => {
+        OpenDecision::Replace(start) => {
             disk.delete_log(key).map_err(|e| e.to_string())?;
-            let generation = era.generation;
+            let generation = start.generation;
             warn!(log = %key, generation, "a replica from before a forced recovery moved to the trash");
-            if replica.wanted {
-                return begin(era).await;
+            if replica.is_assigned {
+                return begin(start).await;
             }
-            note(data_dir, key, era).map_err(said)?;
+            store(data_dir, key, start).map_err(marker_error)?;
             Ok(Prepared::Nothing)
         }
     }
@@ -337,15 +344,21 @@ async fn prepare(
 
 /// Whether a replica may be opened of which nothing is here. If it must hold some entry before it
 /// votes, that is noted first.
-fn may_begin(data_dir: &DataDir, replica: &Replica, era: Era) -> Result<bool, String> {
-    let said = |e: io::Error| format!("its rebuild marker file: {e}");
-    if !replica.may_have_left || heal::remembers(data_dir, replica.key).map_err(said)? {
+fn may_begin(
+    data_dir: &DataDir,
+    replica: &Replica,
+    start: GenerationStart,
+) -> Result<bool, String> {
+    let marker_error = |e: io::Error| format!("its rebuild marker file: {e}");
+    if !replica.may_have_moved
+        || rebuild::has_marker(data_dir, replica.key).map_err(marker_error)?
+    {
         return Ok(true);
     }
-    let Some(floor) = replica.floor(era) else {
+    let Some(floor) = replica.floor(start) else {
         return Ok(false);
     };
-    heal::set_floor(data_dir, replica.key, floor).map_err(said)?;
+    rebuild::set_floor(data_dir, replica.key, floor).map_err(marker_error)?;
     Ok(true)
 }
 
@@ -361,15 +374,18 @@ mod tests {
         partition: 2,
     };
 
-    fn era(generation: u32, begins: u64) -> Era {
-        Era { generation, begins }
+    fn start(generation: u32, first_term: u64) -> GenerationStart {
+        GenerationStart {
+            generation,
+            first_term,
+        }
     }
 
-    fn judge(replica: &Replica, noted: u32, lies: bool) -> Verdict {
-        super::judge(replica, era(noted, 900), lies)
+    fn decide(replica: &Replica, stored: u32, has_log: bool) -> OpenDecision {
+        super::decide(replica, start(stored, 900), has_log)
     }
 
-    fn replica(disk: DiskId, led: Option<u32>) -> Replica {
+    fn replica(disk: DiskId, leader: Option<u32>) -> Replica {
         Replica {
             key: KEY,
             disk,
@@ -379,65 +395,81 @@ mod tests {
                 term: 1_000,
                 ..Recovery::default()
             }),
-            led: led.map(|generation| Led {
-                era: era(generation, 1_005),
-                named: Some(4),
+            leader: leader.map(|generation| LeaderReport {
+                start: start(generation, 1_005),
+                membership_index: Some(4),
             }),
-            wanted: true,
-            may_have_left: false,
+            is_assigned: true,
+            may_have_moved: false,
             epochs_after: 0,
         }
     }
 
     #[test]
     fn only_the_survivor_goes_on_and_only_once() {
-        let survives = Verdict::Survive { term: 1_000 };
-        assert_eq!(judge(&replica(1, None), 0, true), survives);
-        assert_eq!(judge(&replica(1, None), 1, true), survives);
-        let open = Verdict::Open(era(2, 1_000));
-        assert_eq!(judge(&replica(1, None), 2, true), open);
-        assert_eq!(judge(&replica(1, None), 0, false), Verdict::Wait, "no log");
-        assert_eq!(judge(&replica(1, None), 2, false), open, "it moved back");
+        let survives = OpenDecision::Promote { term: 1_000 };
+        assert_eq!(decide(&replica(1, None), 0, true), survives);
+        assert_eq!(decide(&replica(1, None), 1, true), survives);
+        let open = OpenDecision::Open(start(2, 1_000));
+        assert_eq!(decide(&replica(1, None), 2, true), open);
+        assert_eq!(
+            decide(&replica(1, None), 0, false),
+            OpenDecision::Wait,
+            "no log"
+        );
+        assert_eq!(decide(&replica(1, None), 2, false), open, "it moved back");
     }
 
     #[test]
     fn what_is_of_the_past_is_kept_until_the_new_generation_is_led() {
-        assert_eq!(judge(&replica(3, None), 0, true), Verdict::Wait);
-        assert_eq!(judge(&replica(3, Some(1)), 0, true), Verdict::Wait);
-        let (now, later) = (era(2, 1_000), era(3, 1_005));
-        assert_eq!(judge(&replica(3, Some(2)), 0, true), Verdict::Replace(now));
-        assert_eq!(judge(&replica(3, None), 0, false), Verdict::Begin(now));
-        assert_eq!(judge(&replica(3, None), 2, true), Verdict::Open(now));
+        assert_eq!(decide(&replica(3, None), 0, true), OpenDecision::Wait);
+        assert_eq!(decide(&replica(3, Some(1)), 0, true), OpenDecision::Wait);
+        let (now, later) = (start(2, 1_000), start(3, 1_005));
+        assert_eq!(
+            decide(&replica(3, Some(2)), 0, true),
+            OpenDecision::Replace(now)
+        );
+        assert_eq!(
+            decide(&replica(3, None), 0, false),
+            OpenDecision::Create(now)
+        );
+        assert_eq!(decide(&replica(3, None), 2, true), OpenDecision::Open(now));
         // Whoever leads knows of a recovery that the metadata does not know of (yet, or any more).
         assert_eq!(
-            judge(&replica(3, Some(3)), 2, true),
-            Verdict::Replace(later)
+            decide(&replica(3, Some(3)), 2, true),
+            OpenDecision::Replace(later)
         );
         assert_eq!(
-            judge(&replica(1, Some(3)), 0, true),
-            Verdict::Replace(later)
+            decide(&replica(1, Some(3)), 0, true),
+            OpenDecision::Replace(later)
         );
-        assert_eq!(judge(&replica(3, Some(3)), 2, false), Verdict::Begin(later));
+        assert_eq!(
+            decide(&replica(3, Some(3)), 2, false),
+            OpenDecision::Create(later)
+        );
         let never = Replica {
             recovery: None,
             ..replica(3, None)
         };
-        assert_eq!(judge(&never, 0, true), Verdict::Open(era(0, 0)));
+        assert_eq!(decide(&never, 0, true), OpenDecision::Open(start(0, 0)));
     }
 
     #[test]
     fn what_lost_metadata_had_decided_goes_on() {
-        let never = |led| Replica {
+        let never = |leader| Replica {
             recovery: None,
-            ..replica(3, led)
+            ..replica(3, leader)
         };
-        for led in [None, Some(0)] {
-            let verdict = judge(&never(led), 1, true);
-            assert_eq!(verdict, Verdict::Open(era(1, 900)));
-            let since_when_is_not_known = super::judge(&never(led), era(1, 0), true);
-            assert_eq!(since_when_is_not_known, Verdict::Wait, "it is kept");
+        for leader in [None, Some(0)] {
+            let decision = decide(&never(leader), 1, true);
+            assert_eq!(decision, OpenDecision::Open(start(1, 900)));
+            let since_when_is_not_known = super::decide(&never(leader), start(1, 0), true);
+            assert_eq!(since_when_is_not_known, OpenDecision::Wait, "it is kept");
         }
-        assert_eq!(judge(&never(None), 1, false), Verdict::Begin(era(0, 0)));
+        assert_eq!(
+            decide(&never(None), 1, false),
+            OpenDecision::Create(start(0, 0))
+        );
         // A later recovery counts: generations that recovered metadata gives are above all earlier
         // ones.
         let later = Replica {
@@ -449,28 +481,28 @@ mod tests {
             }),
             ..replica(3, None)
         };
-        let survives = Verdict::Survive { term: 2_000 };
-        assert_eq!(judge(&later, 1, true), survives);
+        let survives = OpenDecision::Promote { term: 2_000 };
+        assert_eq!(decide(&later, 1, true), survives);
     }
 
     async fn with_entries(disk: &Disk) {
         let log = disk.open_log(KEY, LogOptions::default()).unwrap();
-        let (tell, told) = tokio::sync::oneshot::channel();
-        let done = Box::new(move |result: io::Result<()>| tell.send(result).unwrap());
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let done = Box::new(move |result: io::Result<()>| sender.send(result).unwrap());
         log.append(records(3, 0..10), done).unwrap();
-        told.await.unwrap().unwrap();
+        receiver.await.unwrap().unwrap();
     }
 
     /// The log and its floor.
-    async fn bring(dir: &Path, disk: &Disk, replica: Replica) -> Option<(Log, u64)> {
-        let brought = super::bring(
+    async fn open_log(dir: &Path, disk: &Disk, replica: Replica) -> Option<(Log, u64)> {
+        let opened = super::open_log(
             DataDir::local(dir),
             disk.clone(),
             LogOptions::default(),
             replica,
             None,
         );
-        let ready = brought.await.unwrap()?;
+        let ready = opened.await.unwrap()?;
         Some((ready.log, ready.floor))
     }
 
@@ -479,8 +511,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = disk_at(dir.path());
         with_entries(&disk).await;
-        heal::set_floor(&DataDir::local(dir.path()), KEY, 50).unwrap();
-        let (log, floor) = bring(dir.path(), &disk, replica(1, None)).await.unwrap();
+        rebuild::set_floor(&DataDir::local(dir.path()), KEY, 50).unwrap();
+        let (log, floor) = open_log(dir.path(), &disk, replica(1, None)).await.unwrap();
         let last = EntryId {
             term: 1_000,
             index: 10,
@@ -489,13 +521,13 @@ mod tests {
         assert_eq!(log.bounds().end_offset, 10);
         // A crash before the note was made: all of it once more, and no harm done.
         forget_topics(&DataDir::local(dir.path()), &BTreeSet::from([KEY.topic])).unwrap();
-        bring(dir.path(), &disk, replica(1, None)).await.unwrap();
+        open_log(dir.path(), &disk, replica(1, None)).await.unwrap();
         let last = EntryId {
             term: 1_001,
             index: 11,
         };
         assert_eq!(log.bounds().last, Some(last));
-        bring(dir.path(), &disk, replica(1, None)).await.unwrap();
+        open_log(dir.path(), &disk, replica(1, None)).await.unwrap();
         assert_eq!(log.bounds().last, Some(last), "once it is noted it is over");
     }
 
@@ -504,44 +536,50 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = disk_at(dir.path());
         with_entries(&disk).await;
-        assert!(bring(dir.path(), &disk, replica(3, None)).await.is_none());
+        assert!(
+            open_log(dir.path(), &disk, replica(3, None))
+                .await
+                .is_none()
+        );
         assert!(
             disk.log(KEY).is_some(),
             "kept: the survivor may be lost too"
         );
         let elsewhere = Replica {
-            wanted: false,
+            is_assigned: false,
             ..replica(3, Some(2))
         };
-        assert!(bring(dir.path(), &disk, elsewhere).await.is_none());
+        assert!(open_log(dir.path(), &disk, elsewhere).await.is_none());
         assert!(disk.log(KEY).is_none());
-        let (log, _) = bring(dir.path(), &disk, replica(3, None)).await.unwrap();
+        let (log, _) = open_log(dir.path(), &disk, replica(3, None)).await.unwrap();
         assert_eq!(log.bounds().last, None);
         // What it writes from now on is of the new generation.
         with_entries(&disk).await;
-        let (log, _) = bring(dir.path(), &disk, replica(3, Some(2))).await.unwrap();
+        let (log, _) = open_log(dir.path(), &disk, replica(3, Some(2)))
+            .await
+            .unwrap();
         assert_eq!(log.bounds().end_offset, 10);
     }
 
     #[tokio::test]
-    async fn what_may_have_left_before_the_metadata_was_recovered_begins_with_a_leaders_word() {
+    async fn a_replica_that_may_have_moved_before_a_metadata_recovery_waits_for_a_claim() {
         let (dir, never) = (tempfile::tempdir().unwrap(), None);
         let disk = disk_at(dir.path());
-        let replica = |led| Replica {
+        let replica = |leader| Replica {
             recovery: never,
-            may_have_left: true,
-            ..replica(3, led)
+            may_have_moved: true,
+            ..replica(3, leader)
         };
-        assert!(bring(dir.path(), &disk, replica(None)).await.is_none());
+        assert!(open_log(dir.path(), &disk, replica(None)).await.is_none());
         let mut changing = replica(Some(0));
-        changing.led.as_mut().unwrap().named = None;
-        assert!(bring(dir.path(), &disk, changing).await.is_none());
-        let (log, floor) = bring(dir.path(), &disk, replica(Some(0))).await.unwrap();
+        changing.leader.as_mut().unwrap().membership_index = None;
+        assert!(open_log(dir.path(), &disk, changing).await.is_none());
+        let (log, floor) = open_log(dir.path(), &disk, replica(Some(0))).await.unwrap();
         assert_eq!((log.bounds().last, floor), (None, 4));
         // The log and its floor are kept, so a restart needs no leader.
         drop((log, disk));
         let disk = disk_at(dir.path());
-        let (_, floor) = bring(dir.path(), &disk, replica(None)).await.unwrap();
+        let (_, floor) = open_log(dir.path(), &disk, replica(None)).await.unwrap();
         assert_eq!(floor, 4);
     }
 }

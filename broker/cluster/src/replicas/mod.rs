@@ -5,7 +5,7 @@
 pub(super) mod acknowledged;
 mod configure;
 pub(super) mod generations;
-pub(super) mod heal;
-pub(super) mod notes;
+pub(super) mod markers;
+pub(super) mod rebuild;
 pub(super) mod reconcile;
 pub(super) mod stale_disk;

@@ -13,8 +13,8 @@
 //! that only a leader knows of are found by the periodic round over all replicas.
 
 use super::configure::Configurer;
-use super::generations::{self, Led, Ready};
-use super::heal;
+use super::generations::{self, LeaderReport, OpenedLog};
+use super::rebuild;
 use crate::data_dir::DataDir;
 use crate::leaders::claims::ClaimQueue;
 use crate::leaders::election::disclaim_leadership;
@@ -46,13 +46,13 @@ use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 /// Groups opened at once: each costs a few tasks and an election, which share syncs.
-const OPENING_AT_ONCE: usize = 256;
+const CONCURRENT_OPENS_MAX: usize = 256;
 
 /// How long a failed opening or deletion, or a group that ended, waits for another try.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Action {
+pub enum ReplicaAction {
     Open {
         topic: Arc<Topic>,
         index: i32,
@@ -70,18 +70,20 @@ pub enum Action {
 
 /// What a replica knows of its own membership.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Own {
+pub struct LocalMembership {
     pub disk: u64,
     pub generation: u32,
     pub term: u64,
     /// One more than the index of the last entry here that names the members; 0 for none.
-    pub named_at: u64,
+    pub membership_version: u64,
 }
 
 /// Whether the leader has said, later than anything this replica knows, that its disk is no member.
-pub fn let_go(own: Own, claim: Option<&Claim>) -> bool {
+pub fn is_removed(own: LocalMembership, claim: Option<&Claim>) -> bool {
     claim.is_some_and(|c| {
-        let later = c.term >= own.term && c.settled_at > 0 && c.settled_at >= own.named_at;
+        let later = c.term >= own.term
+            && c.membership_version > 0
+            && c.membership_version >= own.membership_version;
         let led = !c.voters.is_empty() && c.generation == own.generation;
         later && led && !c.voters.contains(&own.disk) && !c.learners.contains(&own.disk)
     })
@@ -95,7 +97,7 @@ pub fn diff(
     held: &BTreeSet<(Uuid, i32)>,
     released: &BTreeSet<(Uuid, i32)>,
     on_disk: &[LogKey],
-) -> Vec<Action> {
+) -> Vec<ReplicaAction> {
     diff_within(&TopicScope::All, state, node, held, released, on_disk)
 }
 
@@ -107,23 +109,23 @@ fn diff_within(
     held: &BTreeSet<(Uuid, i32)>,
     released: &BTreeSet<(Uuid, i32)>,
     on_disk: &[LogKey],
-) -> Vec<Action> {
+) -> Vec<ReplicaAction> {
     let key = |k: &LogKey| (Uuid::from_bytes(k.topic), k.partition as i32);
-    let lying: BTreeSet<(Uuid, i32)> = on_disk.iter().map(key).collect_btree();
+    let stored: BTreeSet<(Uuid, i32)> = on_disk.iter().map(key).collect_btree();
     let mut actions = Vec::new();
     for topic in scope.topics(state) {
         for (index, replicas) in topic.partitions.iter().enumerate() {
             let key = (topic.id, index as i32);
             let (topic, index) = (topic.clone(), key.1);
-            let wanted = replicas.contains(&node);
+            let is_assigned = replicas.contains(&node);
             if state.remote.is_copying(topic.id, index) {
                 continue;
             }
-            if !held.contains(&key) && (wanted || lying.contains(&key)) {
-                actions.push(Action::Open { topic, index });
-            } else if held.contains(&key) && !wanted && released.contains(&key) {
+            if !held.contains(&key) && (is_assigned || stored.contains(&key)) {
+                actions.push(ReplicaAction::Open { topic, index });
+            } else if held.contains(&key) && !is_assigned && released.contains(&key) {
                 let topic = key.0;
-                actions.push(Action::Release { topic, index });
+                actions.push(ReplicaAction::Release { topic, index });
             }
         }
     }
@@ -131,22 +133,22 @@ fn diff_within(
         let left = state.tombstones.get(topic);
         left.is_some_and(|left| left.contains(&node))
     };
-    let mut doomed: BTreeSet<(Uuid, i32)> = held
+    let mut to_delete: BTreeSet<(Uuid, i32)> = held
         .iter()
         .filter(|(topic, _)| dead(topic))
         .copied()
         .collect_btree();
-    doomed.extend(lying.into_iter().filter(|(topic, _)| dead(topic)));
+    to_delete.extend(stored.into_iter().filter(|(topic, _)| dead(topic)));
     actions.extend(
-        doomed
+        to_delete
             .into_iter()
-            .map(|(topic, index)| Action::Delete { topic, index }),
+            .map(|(topic, index)| ReplicaAction::Delete { topic, index }),
     );
     actions
 }
 
 /// What a partition of a topic needs to open on this broker.
-pub type SpecOf = Arc<dyn Fn(&Topic, i32) -> PartitionSpec + Send + Sync>;
+pub type SpecFactory = Arc<dyn Fn(&Topic, i32) -> PartitionSpec + Send + Sync>;
 
 /// Opens and deletes replicas as the metadata says. The registry's only writer.
 pub struct ReplicaReconciler {
@@ -158,7 +160,7 @@ pub struct ReplicaReconciler {
     pub(crate) storage: Disk,
     pub(crate) data_dir: DataDir,
     pub(crate) settings: DynamicConfig,
-    pub(crate) spec: SpecOf,
+    pub(crate) spec: SpecFactory,
     pub(crate) claims: Arc<ClaimQueue>,
     /// Counts the completed rounds.
     pub(crate) done: watch::Sender<u64>,
@@ -186,13 +188,13 @@ impl ReplicaReconciler {
             self.done.send_modify(|n| *n += 1);
             let now = Instant::now();
             if scope == TopicScope::All {
-                check_all_at = now + self.registry.scan_interval(LOOK_AGAIN);
+                check_all_at = now + self.registry.scan_interval(RETRY_INTERVAL);
             }
             let gone = tokio::select! {
                 biased;
                 changed = view.changed() => changed.is_err(),
                 Ok(()) = settings.changed() => false,
-                () = tokio::time::sleep_until(check_all_at.min(now + LOOK_AGAIN)) => false,
+                () = tokio::time::sleep_until(check_all_at.min(now + RETRY_INTERVAL)) => false,
             };
             if gone {
                 return;
@@ -272,25 +274,25 @@ impl ReplicaReconciler {
             disk: self.metadata.disk(),
             recovery: topic.recoveries.get(&index).copied(),
             epochs_after: topic.epochs_after,
-            led: claim.as_ref().map(Led::by),
-            wanted: target.is_some_and(|t| t.contains(&self.metadata.node_id())),
-            may_have_left: state.generation > 0 && topic.moved.contains(&index),
+            leader: claim.as_ref().map(LeaderReport::of),
+            is_assigned: target.is_some_and(|t| t.contains(&self.metadata.node_id())),
+            may_have_moved: state.generation > 0 && topic.moved.contains(&index),
         }
     }
 
     /// Damaged replicas are handed over if they lead, and then closed to be written again by whoever leads.
     /// One whose leader is gone stays: it may be the last that has what was acknowledged.
-    async fn heal(&self, scope: &TopicScope) {
+    async fn rebuild_corrupt(&self, scope: &TopicScope) {
         for partition in self.replicas(scope) {
             consume_budget().await;
             if partition.is_rebuilt() {
-                heal::end(&self.data_dir, partition.key());
+                rebuild::end(&self.data_dir, partition.key());
             }
             if !partition.is_damaged() || partition.raft().is_only_voter() {
                 continue;
             }
             let detector = &self.detector;
-            let handed = if partition.election_state().leads {
+            let transferred = if partition.election_state().leads {
                 self.leadership
                     .transfer_partition(&partition, TransferReason::CorruptReplica, |_| true)
                     .await
@@ -301,25 +303,25 @@ impl ReplicaReconciler {
             let led_elsewhere = is_led_elsewhere(&partition.election_state(), |disk| {
                 detector.has_heartbeat_from(disk)
             });
-            if let (Ok(()), true) = (handed, led_elsewhere) {
+            if let (Ok(()), true) = (transferred, led_elsewhere) {
                 self.registry.remove(&topic, index);
                 partition.raft().close().await;
-                self.begin_healing(partition.key());
+                self.begin_rebuild(partition.key());
             }
         }
     }
 
-    fn begin_healing(&self, key: LogKey) {
+    fn begin_rebuild(&self, key: LogKey) {
         let Some(log) = self.storage.log(key) else {
             return;
         };
-        if let Err(error) = heal::begin(&self.data_dir, &log) {
+        if let Err(error) = rebuild::begin(&self.data_dir, &log) {
             error!(%error, "cannot rebuild a corrupt replica: its marker file cannot be written");
         }
     }
 
     /// A replica that could not be opened for damage is written again if somebody else serves the partition.
-    fn heal_unopened(&self, topic: &Uuid, index: i32) {
+    fn rebuild_unopened(&self, topic: &Uuid, index: i32) {
         let key = LogKey {
             topic: topic.to_bytes(),
             partition: index as u32,
@@ -331,7 +333,7 @@ impl ReplicaReconciler {
         let led = self.leadership.live_claim(topic, index);
         let elsewhere = led.is_some_and(|claim| claim.node != self.metadata.node_id());
         if damaged && elsewhere {
-            self.begin_healing(key);
+            self.begin_rebuild(key);
         }
     }
 
@@ -364,13 +366,13 @@ impl ReplicaReconciler {
         Box::pin(async move {
             self.drop_failed(scope).await;
             self.close_outdated(state, scope).await;
-            self.heal(scope).await;
+            self.rebuild_corrupt(scope).await;
             let all = self.replicas(scope);
             let settings = self.settings.snapshot();
             let mut configurer = Configurer::new(state, &settings.topics);
             let node = self.metadata.node_id();
             let (mut held, mut released) = (BTreeSet::new(), BTreeSet::new());
-            let (mut unfinished, mut wanted) = (BTreeSet::new(), Vec::new());
+            let (mut unfinished, mut attempted) = (BTreeSet::new(), Vec::new());
             for partition in all {
                 consume_budget().await;
                 configurer.apply(&partition);
@@ -390,23 +392,23 @@ impl ReplicaReconciler {
             let mut opening = JoinSet::new();
             for action in actions {
                 match action {
-                    Action::Delete { topic, index } => {
-                        let done = self.delete(topic, index, Why::TopicDeleted).await;
+                    ReplicaAction::Delete { topic, index } => {
+                        let done = self.delete(topic, index, DeleteReason::TopicDeleted).await;
                         *deleted.entry(topic).or_default() += usize::from(done);
                         unfinished.extend((!done).then_some(topic));
                     }
-                    Action::Release { topic, index } => {
-                        let done = self.delete(topic, index, Why::Elsewhere).await;
+                    ReplicaAction::Release { topic, index } => {
+                        let done = self.delete(topic, index, DeleteReason::Elsewhere).await;
                         if done {
                             info!(topic_id = %TopicId(topic), partition = index, "a reassigned replica moved to the trash");
                         }
                         unfinished.extend((!done).then_some(topic));
                     }
-                    Action::Open { topic, index } => {
-                        if opening.len() >= OPENING_AT_ONCE {
+                    ReplicaAction::Open { topic, index } => {
+                        if opening.len() >= CONCURRENT_OPENS_MAX {
                             self.opened(opening.join_next().await, &mut configurer);
                         }
-                        wanted.push((topic.id, index));
+                        attempted.push((topic.id, index));
                         let replica = self.replica(state, &topic, index);
                         let (spec, disk) = ((self.spec)(&topic, index), self.storage.clone());
                         let failover = state.failovers.get(&topic.id, index);
@@ -428,8 +430,8 @@ impl ReplicaReconciler {
             while let Some(result) = opening.join_next().await {
                 self.opened(Some(result), &mut configurer);
             }
-            wanted.retain(|(topic, index)| self.registry.get(topic, *index).is_none());
-            unfinished.extend(wanted.into_iter().map(|(topic, _)| topic));
+            attempted.retain(|(topic, index)| self.registry.get(topic, *index).is_none());
+            unfinished.extend(attempted.into_iter().map(|(topic, _)| topic));
             self.give_up_unopened().await;
             for (topic, replicas) in deleted {
                 info!(topic_id = %TopicId(topic), replicas, "a deleted topic's replicas moved to the trash");
@@ -441,19 +443,19 @@ impl ReplicaReconciler {
 
     /// Whether the leader has removed a replica from its group.
     fn is_released(&self, partition: &Partition) -> bool {
-        let own = Own {
+        let own = LocalMembership {
             disk: self.metadata.disk(),
             generation: partition.generation(),
             term: partition.leadership().term,
-            named_at: partition.raft().members().membership_version,
+            membership_version: partition.raft().members().membership_version,
         };
         let claim = self.leaders.get(&partition.topic_id(), partition.index());
-        let_go(own, claim.as_ref())
+        is_removed(own, claim.as_ref())
     }
 
     fn opened(
         &self,
-        result: Option<Result<Opened, tokio::task::JoinError>>,
+        result: Option<Result<OpenResult, tokio::task::JoinError>>,
         configurer: &mut Configurer<'_>,
     ) {
         match result {
@@ -464,7 +466,7 @@ impl ReplicaReconciler {
                 self.registry.insert(partition);
                 self.claims.push(topic, index);
             }
-            Some(Ok(Err(Unopened { topic, index, why }))) => {
+            Some(Ok(Err(OpenFailure { topic, index, why }))) => {
                 // Said once: it is tried again every few seconds.
                 if self.registry.failure(&topic.1, index).as_ref() != Some(&why) {
                     error!(
@@ -475,13 +477,13 @@ impl ReplicaReconciler {
                     );
                 }
                 self.registry.fail(topic.1, index, why);
-                self.heal_unopened(&topic.1, index);
+                self.rebuild_unopened(&topic.1, index);
             }
             Some(Err(error)) => error!(%error, "opening a partition panicked"),
         }
     }
 
-    async fn delete(&self, topic: Uuid, index: i32, why: Why) -> bool {
+    async fn delete(&self, topic: Uuid, index: i32, why: DeleteReason) -> bool {
         if let Some(partition) = self.registry.remove(&topic, index) {
             partition.raft().close().await;
         }
@@ -493,10 +495,12 @@ impl ReplicaReconciler {
         let claim = self.leaders.get(&topic, index);
         let deleting = move || {
             // A replica that is elsewhere now may come back.
-            if let (Why::Elsewhere, Some(log)) = (why, disk.log(key)) {
-                let named = claim.and_then(|c| Led::by(&c).named);
-                let named = named.ok_or("its members are being changed again")?;
-                heal::leave(&data_dir, &log, named).map_err(|e| e.to_string())?;
+            if let (DeleteReason::Elsewhere, Some(log)) = (why, disk.log(key)) {
+                let membership_index = claim.and_then(|c| LeaderReport::of(&c).membership_index);
+                let membership_index =
+                    membership_index.ok_or("its members are being changed again")?;
+                rebuild::record_removal(&data_dir, &log, membership_index)
+                    .map_err(|e| e.to_string())?;
             }
             disk.delete_log(key).map_err(|e| e.to_string())
         };
@@ -540,7 +544,7 @@ impl ReplicaReconciler {
             ids.iter().map(|id| id.0.to_bytes()).collect(),
         );
         let forgotten = run_blocking(move || {
-            heal::forget_topics(&data_dir, &topics)?;
+            rebuild::forget_topics(&data_dir, &topics)?;
             generations::forget_topics(&data_dir, &topics)
         });
         if let Ok(Err(error)) = forgotten.await {
@@ -555,22 +559,22 @@ impl ReplicaReconciler {
 }
 
 /// Whether another replica leads and is there: it can write this one again.
-fn is_led_elsewhere(outlook: &ElectionState, hears: impl Fn(DiskId) -> bool) -> bool {
-    !outlook.leads && outlook.leader.is_some_and(hears)
+fn is_led_elsewhere(election: &ElectionState, has_heartbeat: impl Fn(DiskId) -> bool) -> bool {
+    !election.leads && election.leader.is_some_and(has_heartbeat)
 }
 
 /// Why a replica goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Why {
+enum DeleteReason {
     TopicDeleted,
     Elsewhere,
 }
 
 /// Nothing, if the replica is not to be opened, or not yet.
-type Opened = Result<Option<Arc<Partition>>, Unopened>;
+type OpenResult = Result<Option<Arc<Partition>>, OpenFailure>;
 
 /// A partition that cannot be opened, and why.
-struct Unopened {
+struct OpenFailure {
     topic: (String, Uuid),
     index: i32,
     why: String,
@@ -583,17 +587,18 @@ async fn open(
     replica: generations::Replica,
     failover: Option<Failover>,
     bucket: Option<Arc<dyn RemoteStorage>>,
-) -> Opened {
+) -> OpenResult {
     let (topic, index) = ((spec.topic.clone(), spec.topic_id), spec.index);
     let options = spec.config.log_options();
     let opened =
-        match generations::bring(data_dir, disk.clone(), options, replica, bucket.as_deref()).await
+        match generations::open_log(data_dir, disk.clone(), options, replica, bucket.as_deref())
+            .await
         {
-            Ok(Some(Ready { log, floor, era })) => {
+            Ok(Some(OpenedLog { log, floor, start })) => {
                 let mut spec = PartitionSpec {
                     floor,
-                    generation: era.generation,
-                    recovery_term: era.begins,
+                    generation: start.generation,
+                    recovery_term: start.first_term,
                     ..spec
                 };
                 if let Some(failover) = failover {
@@ -605,7 +610,7 @@ async fn open(
             Ok(None) => Ok(None),
             Err(error) => Err(error),
         };
-    opened.map_err(|why| Unopened { topic, index, why })
+    opened.map_err(|why| OpenFailure { topic, index, why })
 }
 
 #[cfg(test)]
@@ -640,7 +645,7 @@ mod tests {
         let opens: Vec<i32> = diff(&state, 1, &held, &BTreeSet::new(), &[])
             .into_iter()
             .map(|a| match a {
-                Action::Open { index, .. } => index,
+                ReplicaAction::Open { index, .. } => index,
                 other => panic!("nothing goes: {other:?}"),
             })
             .collect();
@@ -652,13 +657,13 @@ mod tests {
         let state = with_topic(1, vec![vec![2]]);
         let (held, none) = (BTreeSet::from([(id(1), 0)]), BTreeSet::new());
         assert_eq!(diff(&state, 1, &held, &none, &[key(1, 0)]), []);
-        let gone = Action::Release {
+        let gone = ReplicaAction::Release {
             topic: id(1),
             index: 0,
         };
         assert_eq!(diff(&state, 1, &held, &held, &[key(1, 0)]), [gone]);
-        let wanted = with_topic(1, vec![vec![2, 1]]);
-        assert_eq!(diff(&wanted, 1, &held, &held, &[key(1, 0)]), []);
+        let assigned = with_topic(1, vec![vec![2, 1]]);
+        assert_eq!(diff(&assigned, 1, &held, &held, &[key(1, 0)]), []);
     }
 
     #[test]
@@ -666,42 +671,57 @@ mod tests {
         let state = with_topic(1, vec![vec![2]]);
         let none = BTreeSet::new();
         let actions = diff(&state, 1, &none, &none, &[key(1, 0)]);
-        assert!(matches!(actions[..], [Action::Open { index: 0, .. }]));
+        assert!(matches!(
+            actions[..],
+            [ReplicaAction::Open { index: 0, .. }]
+        ));
     }
 
     #[test]
-    fn only_a_later_word_of_the_leader_lets_a_replica_go() {
-        let own = Own {
+    fn only_a_later_claim_of_the_leader_releases_a_replica() {
+        let own = LocalMembership {
             disk: 7,
             generation: 1,
             term: 4,
-            named_at: 20,
+            membership_version: 20,
         };
-        let claim = |term, settled_at, voters: &[u64]| Claim {
+        let claim = |term, membership_version, voters: &[u64]| Claim {
             generation: 1,
             term,
             node: 2,
             voters: voters.to_vec(),
             in_sync: vec![],
             learners: vec![],
-            settled_at,
+            membership_version,
         };
-        assert!(let_go(own, Some(&claim(4, 21, &[8, 9]))));
-        assert!(!let_go(own, None), "silence");
-        assert!(!let_go(own, Some(&claim(3, 21, &[8, 9]))), "an older term");
-        assert!(!let_go(own, Some(&claim(4, 19, &[8, 9]))), "before it came");
-        assert!(!let_go(own, Some(&claim(4, 0, &[8, 9]))), "still changing");
+        assert!(is_removed(own, Some(&claim(4, 21, &[8, 9]))));
+        assert!(!is_removed(own, None), "silence");
+        assert!(
+            !is_removed(own, Some(&claim(3, 21, &[8, 9]))),
+            "an older term"
+        );
+        assert!(
+            !is_removed(own, Some(&claim(4, 19, &[8, 9]))),
+            "before it came"
+        );
+        assert!(
+            !is_removed(own, Some(&claim(4, 0, &[8, 9]))),
+            "still changing"
+        );
         let before = Claim {
             generation: 0,
             ..claim(9, 21, &[8, 9])
         };
-        assert!(!let_go(own, Some(&before)), "of a group that is no more");
-        assert!(!let_go(own, Some(&claim(4, 21, &[7, 9]))), "it votes");
+        assert!(
+            !is_removed(own, Some(&before)),
+            "of a group that is no more"
+        );
+        assert!(!is_removed(own, Some(&claim(4, 21, &[7, 9]))), "it votes");
         let learning = Claim {
             learners: vec![7],
             ..claim(4, 21, &[8, 9])
         };
-        assert!(!let_go(own, Some(&learning)), "it learns");
+        assert!(!is_removed(own, Some(&learning)), "it learns");
     }
 
     #[test]
@@ -711,11 +731,11 @@ mod tests {
             leads,
             ..ElectionState::default()
         };
-        let hears_nine = |disk| disk == 9;
-        assert!(is_led_elsewhere(&led_by(Some(9), false), hears_nine));
-        assert!(!is_led_elsewhere(&led_by(Some(8), false), hears_nine));
-        assert!(!is_led_elsewhere(&led_by(None, false), hears_nine));
-        assert!(!is_led_elsewhere(&led_by(Some(9), true), hears_nine));
+        let nine_is_alive = |disk| disk == 9;
+        assert!(is_led_elsewhere(&led_by(Some(9), false), nine_is_alive));
+        assert!(!is_led_elsewhere(&led_by(Some(8), false), nine_is_alive));
+        assert!(!is_led_elsewhere(&led_by(None, false), nine_is_alive));
+        assert!(!is_led_elsewhere(&led_by(Some(9), true), nine_is_alive));
     }
 
     #[test]
@@ -745,11 +765,11 @@ mod tests {
         assert_eq!(
             actions,
             [
-                Action::Delete {
+                ReplicaAction::Delete {
                     topic: id(1),
                     index: 0
                 },
-                Action::Delete {
+                ReplicaAction::Delete {
                     topic: id(1),
                     index: 1
                 }

@@ -8,7 +8,7 @@
 //! It waits at most [`REPORT_TIMEOUT`], because a silent peer may know nothing. A loss that no live broker
 //! remembers goes unnoticed.
 
-use super::heal;
+use super::rebuild;
 use crate::data_dir::DataDir;
 use crate::metadata::machine::METADATA_TOPIC;
 use crate::metadata::state::ClusterState;
@@ -120,7 +120,7 @@ impl StaleDiskCheck {
             warn!(log = %key, last, acknowledged, "this log lacks entries that it had acknowledged (an older copy of the disk?); the replica will not vote \
              until it has caught up");
         }
-        if let Err(error) = heal::set_floor(&self.data_dir, key, acknowledged) {
+        if let Err(error) = rebuild::set_floor(&self.data_dir, key, acknowledged) {
             warn!(%error, "cannot write the stale replica's marker file; the voting restriction will not survive a restart");
         }
         raise_floor(key, acknowledged);
@@ -143,7 +143,7 @@ impl StaleDiskCheck {
 
     async fn remove_orphaned_markers(&self, metadata: &MetadataClient) -> io::Result<()> {
         let data_dir = self.data_dir.clone();
-        let mut topics = run_blocking(move || heal::topics(&data_dir)).await??;
+        let mut topics = run_blocking(move || rebuild::topics(&data_dir)).await??;
         self.retain_orphans(&mut topics, &metadata.view());
         if topics.is_empty() {
             return Ok(());
@@ -152,7 +152,7 @@ impl StaleDiskCheck {
         metadata.read_barrier().await.map_err(io::Error::other)?;
         self.retain_orphans(&mut topics, &metadata.view());
         let data_dir = self.data_dir.clone();
-        run_blocking(move || heal::forget_topics(&data_dir, &topics)).await?
+        run_blocking(move || rebuild::forget_topics(&data_dir, &topics)).await?
     }
 
     /// Keeps the topics that are not in `state` and have no log on this disk.
@@ -199,7 +199,7 @@ mod tests {
             check.compare(key(topic), 5, |_, floor| assert_eq!(floor, 5));
         }
         assert!(check.marker_written.notified().now_or_never().is_some());
-        let mut topics = heal::topics(&check.data_dir).unwrap();
+        let mut topics = rebuild::topics(&check.data_dir).unwrap();
         assert_eq!(topics.len(), 4);
         check.retain_orphans(&mut topics, &cluster(&[1]));
         assert_eq!(topics, BTreeSet::from([deleted]));

@@ -6,7 +6,7 @@ use crate::controller::Controller;
 use crate::membership::context::BrokerContext;
 use crate::membership::discovery::ClusterStartError;
 use crate::membership::registration::connect_registered;
-use crate::metadata::features::Told;
+use crate::metadata::features::SupportedLevels;
 use crate::metadata::level::FeatureLevel;
 use logd_replication::raft::ProposeError;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(super) async fn await_baseline(
         if metadata.is_controller() {
             controller.raise_feature_level(is_new_cluster).await;
         } else if metadata.local_feature_level_max() >= BASELINE.number()
-            && let Some(raise) = state.next_level(BASELINE, &Told::new())
+            && let Some(raise) = state.next_level(BASELINE, &SupportedLevels::new())
         {
             // The operator has allowed the rise at this broker, and cannot know which one is the controller.
             match metadata.propose(raise).await {

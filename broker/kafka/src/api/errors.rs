@@ -6,7 +6,7 @@ use logd_base::access::{Kind, Operation};
 use logd_base::metrics;
 use logd_cluster::{
     AlterAccessError, AlterBrokerError, AlterGroupError, AlterTopicError, CreatePartitionsError,
-    CreateTopicError, DeleteTopicError, DutyError, ElectError, MoveError, MoveRefusal,
+    CreateTopicError, DeleteTopicError, ElectError, LifecycleError, MoveError, MoveRefusal,
     UnregisterError,
 };
 use logd_proto::api::served::ApiKey;
@@ -148,7 +148,7 @@ pub fn create_topic(error: &CreateTopicError) -> ErrorCode {
         CreateTopicError::InvalidAssignment(_) => ErrorCode::InvalidReplicaAssignment,
         CreateTopicError::InvalidConfig(_) => ErrorCode::InvalidConfig,
         CreateTopicError::InvalidRequest(_) => ErrorCode::InvalidRequest,
-        CreateTopicError::TooMuchAtOnce(_) => ErrorCode::PolicyViolation,
+        CreateTopicError::TooManyPartitions(_) => ErrorCode::PolicyViolation,
         CreateTopicError::Quota(_) => ErrorCode::ThrottlingQuotaExceeded,
         CreateTopicError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
         CreateTopicError::TimedOut { .. } => ErrorCode::RequestTimedOut,
@@ -170,7 +170,7 @@ pub fn reassign(error: &MoveError) -> ErrorCode {
         MoveError::Refused(MoveRefusal::Invalid(_)) | MoveError::Blocked(_) => {
             ErrorCode::InvalidReplicaAssignment
         }
-        MoveError::OtherWidth { .. } => ErrorCode::InvalidReplicationFactor,
+        MoveError::FactorChange { .. } => ErrorCode::InvalidReplicationFactor,
         MoveError::Leaderless => ErrorCode::LeaderNotAvailable,
         MoveError::Unavailable(_) => ErrorCode::NotController,
     }
@@ -180,7 +180,7 @@ pub fn elect(error: &ElectError) -> ErrorCode {
     match error {
         ElectError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         ElectError::NotNeeded => ErrorCode::ElectionNotNeeded,
-        ElectError::NoLeader | ElectError::Away { .. } | ElectError::NotTaken(_) => {
+        ElectError::NoLeader | ElectError::Unreachable { .. } | ElectError::TransferFailed(_) => {
             ErrorCode::PreferredLeaderNotAvailable
         }
         ElectError::Unclean => ErrorCode::EligibleLeadersNotAvailable,
@@ -204,7 +204,7 @@ fn alter_brokers(error: &AlterBrokerError) -> ErrorCode {
     match error {
         AlterBrokerError::UnknownBroker(_)
         | AlterBrokerError::Setting(_)
-        | AlterBrokerError::OfAllOnly
+        | AlterBrokerError::ClusterWideOnly
         | AlterBrokerError::LockedOut(_) => ErrorCode::InvalidRequest,
         AlterBrokerError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
         AlterBrokerError::Unavailable(_) => ErrorCode::NotController,
@@ -254,8 +254,8 @@ pub fn create_partitions(error: &CreatePartitionsError) -> ErrorCode {
         CreatePartitionsError::InvalidPartitions(_) => ErrorCode::InvalidPartitions,
         CreatePartitionsError::InvalidAssignment(_) => ErrorCode::InvalidReplicaAssignment,
         CreatePartitionsError::InvalidReplication(_) => ErrorCode::InvalidReplicationFactor,
-        CreatePartitionsError::Twice(_) => ErrorCode::InvalidRequest,
-        CreatePartitionsError::TooMuchAtOnce(_) => ErrorCode::PolicyViolation,
+        CreatePartitionsError::DuplicateTopic(_) => ErrorCode::InvalidRequest,
+        CreatePartitionsError::TooManyPartitions(_) => ErrorCode::PolicyViolation,
         CreatePartitionsError::Quota(_) => ErrorCode::ThrottlingQuotaExceeded,
         CreatePartitionsError::TimedOut => ErrorCode::RequestTimedOut,
         CreatePartitionsError::Unavailable(_) => ErrorCode::NotController,
@@ -274,15 +274,17 @@ pub fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
 
 pub fn unregister(error: &UnregisterError) -> ErrorCode {
     match error {
-        UnregisterError::Unknown(_) | UnregisterError::Duty(DutyError::Unknown(_)) => {
+        UnregisterError::Unknown(_) | UnregisterError::Lifecycle(LifecycleError::Unknown(_)) => {
             ErrorCode::BrokerIdNotRegistered
         }
         UnregisterError::StillNeeded { .. }
-        | UnregisterError::Duty(
-            DutyError::NoRoom { .. } | DutyError::NoSpace { .. } | DutyError::Last(_),
+        | UnregisterError::Lifecycle(
+            LifecycleError::TooFewBrokers { .. }
+            | LifecycleError::NoSpace { .. }
+            | LifecycleError::LastBroker(_),
         ) => ErrorCode::PolicyViolation,
-        UnregisterError::Duty(DutyError::Unavailable(_)) => ErrorCode::NotController,
-        UnregisterError::NotYet(_) => ErrorCode::RequestTimedOut,
+        UnregisterError::Lifecycle(LifecycleError::Unavailable(_)) => ErrorCode::NotController,
+        UnregisterError::TimedOut(_) => ErrorCode::RequestTimedOut,
     }
 }
 

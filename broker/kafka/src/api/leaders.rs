@@ -135,7 +135,7 @@ impl<'a> LeaderLookup<'a> {
         let may_be_led = is_undisturbed
             || claim.as_ref().is_none_or(|claim| {
                 !claim.is_superseded(view, id, index)
-                    && claim.may_be_led(view, |node| !self.unreachable.contains(&node))
+                    && claim.has_live_majority(view, |node| !self.unreachable.contains(&node))
             });
         PartitionLeaders {
             leadership,
@@ -157,6 +157,6 @@ impl<'a> LeaderLookup<'a> {
     /// Whether a broker's replica keeps up, by the rule that the broker's health uses.
     pub fn is_in_sync(&self, partition: &PartitionLeaders, node: i32) -> bool {
         let claim = partition.live_claim.as_ref();
-        claim.is_some_and(|claim| claim.is_kept_by(&self.view, &[node]))
+        claim.is_some_and(|claim| claim.is_in_sync_on(&self.view, &[node]))
     }
 }

@@ -392,7 +392,7 @@ async fn create(
                 CreateTopicError::TimedOut { .. }
                 | CreateTopicError::Unavailable(_)
                 | CreateTopicError::Quota(_)
-                | CreateTopicError::TooMuchAtOnce(_),
+                | CreateTopicError::TooManyPartitions(_),
             )) => ErrorCode::LeaderNotAvailable,
             Some(Err(error)) => errors::create_topic(&error),
         };

@@ -148,7 +148,7 @@ pub fn list(
 }
 
 fn ongoing(topic: &Topic, indexes: impl Iterator<Item = i32>) -> OngoingTopicReassignment {
-    let moving = indexes.filter_map(|index| Some((index, topic.moving(index)?)));
+    let moving = indexes.filter_map(|index| Some((index, topic.reassignment(index)?)));
     let partitions = moving.map(|(partition_index, moving)| {
         message!(OngoingPartitionReassignment {
             partition_index,

@@ -6,7 +6,7 @@
 //! survivor's log still names that last kind as voters, up to the entry that makes the survivor the
 //! only one.
 //!
-//! `logd_cluster::replicas::stale_disk` and `logd_cluster::replicas::heal` detect these cases.
+//! `logd_cluster::replicas::stale_disk` and `logd_cluster::replicas::rebuild` detect these cases.
 
 use super::role::RoleTracker;
 use logd_storage::Log;

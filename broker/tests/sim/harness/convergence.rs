@@ -4,7 +4,7 @@ use super::TIMEOUT_MS;
 use super::broker::{Broker, ROOT};
 use super::world::World;
 use anyhow::{Context, Result, ensure};
-use logd::cluster::{ClusterState, Duty, METADATA_LOG};
+use logd::cluster::{ClusterState, LifecycleState, METADATA_LOG};
 use logd::node::Member;
 use logd_proto::Uuid;
 use logd_storage::LogKey;
@@ -80,9 +80,12 @@ impl World {
             state.tombstones
         );
         ensure!(
-            state.duties.values().all(|duty| *duty != Duty::Leaving),
+            state
+                .lifecycles
+                .values()
+                .all(|lifecycle| *lifecycle != LifecycleState::Leaving),
             "a decommission does not end: {:?}",
-            state.duties
+            state.lifecycles
         );
         for (broker, member) in self.members() {
             check_files(broker, member.cluster.node_id(), &state)?;
@@ -189,7 +192,7 @@ impl World {
             ensure!(
                 claim
                     .as_ref()
-                    .is_some_and(|c| c.node == node && c.is_kept_by(state, assigned)),
+                    .is_some_and(|c| c.node == node && c.is_in_sync_on(state, assigned)),
                 "broker {number} knows {claim:?}"
             );
             let replica = broker.partition(partition);

@@ -165,7 +165,7 @@ impl World {
             .count();
         if intact < voters.len().max(3)
             || replica.election_state().leads
-            || state.moving().next().is_some()
+            || state.reassignments().next().is_some()
         {
             return;
         }

@@ -3,7 +3,7 @@
 
 use super::broker::{Broker, DISK_BYTES};
 use super::world::World;
-use logd::cluster::Duty;
+use logd::cluster::LifecycleState;
 use logd::raft::Members;
 use logd_proto::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,8 +106,15 @@ impl World {
                 topic.name, topic.moves, topic.partitions
             ));
         }
-        if state.duties.values().any(|duty| *duty == Duty::Leaving) {
-            return Some(format!("a decommission does not end: {:?}", state.duties));
+        if state
+            .lifecycles
+            .values()
+            .any(|lifecycle| *lifecycle == LifecycleState::Leaving)
+        {
+            return Some(format!(
+                "a decommission does not end: {:?}",
+                state.lifecycles
+            ));
         }
         let silent = self
             .tracked()

@@ -3,7 +3,7 @@
 use crate::harness::faults::Fault;
 use crate::harness::topics::standard_topic;
 use crate::harness::world::World;
-use logd::cluster::{Command, Duty, Move, TopicRecord};
+use logd::cluster::{Command, LifecycleState, Move, TopicRecord};
 use logd_proto::Uuid;
 
 /// Three brokers without topics.
@@ -19,9 +19,9 @@ fn a_broker_that_was_decommissioned_in_isolation_stops() -> Result<(), String> {
     world.inject_for(Fault::Isolate { broker: 2 }, 0);
     world.propose(
         0,
-        Command::SetDuty {
+        Command::SetLifecycle {
             node: world.node_id(2),
-            duty: Duty::Leaving,
+            lifecycle: LifecycleState::Leaving,
         },
     )?;
     world.step_until("the removal", |world| !world.metadata().removed.is_empty())?;

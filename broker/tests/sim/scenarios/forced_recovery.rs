@@ -7,7 +7,7 @@ use crate::harness::injected_bugs::rewrite_metadata;
 use crate::harness::seeds::seeds;
 use crate::harness::topics::{PARTITIONS, standard_topic};
 use crate::harness::world::World;
-use logd::cluster::{Command, Forced, METADATA_TOPIC, Recovery, Refusal};
+use logd::cluster::{Command, ForcedRecovery, METADATA_TOPIC, Recovery, Refusal};
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::group_message::Kind;
 use logd_storage::TermStart;
@@ -33,7 +33,7 @@ fn recover(seed: u64) -> Result<World, String> {
             term: SURVIVOR_TERM,
             ..Recovery::default()
         };
-        let forced = Forced {
+        let forced = ForcedRecovery {
             topic: standard_topic(partition).id,
             partition: 0,
             recovery,

@@ -248,7 +248,10 @@ impl Scenario {
         );
         *self.done.entry(LATE_COPIES).or_default() += u64::from(is_copying);
         // The metadata quorum must survive the outage.
-        if is_copying && state.brokers.len() > 3 && state.duties.is_empty() && self.rng.chance(500)
+        if is_copying
+            && state.brokers.len() > 3
+            && state.lifecycles.is_empty()
+            && self.rng.chance(500)
         {
             let broker = self.rng.index(self.world.brokers.len());
             self.world.trace.log(format_args!("-- {broker} stays down"));

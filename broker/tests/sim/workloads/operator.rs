@@ -8,8 +8,8 @@ use crate::harness::world::World;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::BoxFuture;
 use logd::cluster::{
-    Alteration, BUILD, Cluster, ClusterState, ConfigChange, Duty, Move, NewPartitions, NewTopic,
-    Topic, TopicId,
+    Alteration, BUILD, Cluster, ClusterState, ConfigChange, LifecycleState, Move, NewPartitions,
+    NewTopic, Topic, TopicId,
 };
 use logd::config::live::name_of;
 use logd_proto::Uuid;
@@ -44,10 +44,10 @@ pub const REQUESTS: [AdminRequest; 15] = [
     ("topic setting changes", Operator::alter_topic),
     ("broker setting changes", Operator::alter_brokers),
     ("drains and resumptions", |operator, cluster| {
-        operator.set_duty(cluster, &[Duty::Draining, Duty::Active])
+        operator.set_lifecycle(cluster, &[LifecycleState::Draining, LifecycleState::Active])
     }),
     ("decommission requests", |operator, cluster| {
-        operator.set_duty(cluster, &[Duty::Leaving])
+        operator.set_lifecycle(cluster, &[LifecycleState::Leaving])
     }),
     ("feature level releases", Operator::release_level),
     ("producer IDs", |_, cluster| {
@@ -117,8 +117,14 @@ fn alter_brokers(
     })
 }
 
-fn set_duty(cluster: Arc<Cluster>, node: i32, duty: Duty) -> AdminCall {
-    Box::pin(async move { Ok(cluster.brokers.set_duty(node, duty).await.map(|()| None)?) })
+fn set_lifecycle(cluster: Arc<Cluster>, node: i32, lifecycle: LifecycleState) -> AdminCall {
+    Box::pin(async move {
+        Ok(cluster
+            .brokers
+            .set_lifecycle(node, lifecycle)
+            .await
+            .map(|()| None)?)
+    })
 }
 
 impl Operator {
@@ -200,7 +206,7 @@ impl Operator {
     pub fn follow_metadata(&mut self, world: &mut World) {
         let ClusterState {
             applied,
-            duties,
+            lifecycles,
             topics,
             removed,
             ..
@@ -216,7 +222,7 @@ impl Operator {
                 )
             });
             format!(
-                "-- metadata {applied}: {:?} {duties:?}",
+                "-- metadata {applied}: {:?} {lifecycles:?}",
                 topics.collect::<Vec<_>>()
             )
         });
@@ -270,9 +276,16 @@ impl Operator {
             return Some(self.delete(cluster, *id));
         }
         // A decommissioning waits for a drained broker whose rack the replicas need.
-        let with_duty = |duty| state.duties.keys().find(|node| state.duty(**node) == duty);
-        if let Some(drained) = with_duty(Duty::Leaving).and(with_duty(Duty::Draining)) {
-            return Some(set_duty(cluster, *drained, Duty::Active));
+        let in_lifecycle = |lifecycle| {
+            state
+                .lifecycles
+                .keys()
+                .find(|node| state.lifecycle(**node) == lifecycle)
+        };
+        if let Some(drained) =
+            in_lifecycle(LifecycleState::Leaving).and(in_lifecycle(LifecycleState::Draining))
+        {
+            return Some(set_lifecycle(cluster, *drained, LifecycleState::Active));
         }
         let widest = state
             .topics
@@ -284,11 +297,11 @@ impl Operator {
         let lacks_brokers = state
             .brokers
             .keys()
-            .filter(|node| state.takes_more(**node))
+            .filter(|node| state.accepts_replicas(**node))
             .count()
             < widest;
-        if let Some(node) = state.duties.keys().next().filter(|_| lacks_brokers) {
-            return Some(set_duty(cluster, *node, Duty::Active));
+        if let Some(node) = state.lifecycles.keys().next().filter(|_| lacks_brokers) {
+            return Some(set_lifecycle(cluster, *node, LifecycleState::Active));
         }
         let (key, value) = self.converging.iter().find(|(key, value)| {
             state
@@ -340,7 +353,7 @@ impl Operator {
             .brokers
             .keys()
             .copied()
-            .filter(|node| self.state.takes_more(*node))
+            .filter(|node| self.state.accepts_replicas(*node))
             .collect();
         nodes.sort_by_cached_key(|_| self.rng.next());
         nodes.truncate(self.rng.pick(&[1, 2, 2, 3, 3, 3, 4, usize::MAX]));
@@ -541,8 +554,16 @@ impl Operator {
         }
     }
 
-    fn set_duty(&mut self, cluster: Arc<Cluster>, duties: &[Duty]) -> Option<AdminCall> {
-        Some(set_duty(cluster, self.any_node()?, self.rng.pick(duties)))
+    fn set_lifecycle(
+        &mut self,
+        cluster: Arc<Cluster>,
+        lifecycles: &[LifecycleState],
+    ) -> Option<AdminCall> {
+        Some(set_lifecycle(
+            cluster,
+            self.any_node()?,
+            self.rng.pick(lifecycles),
+        ))
     }
 
     fn hold_level(&mut self, cluster: Arc<Cluster>) -> Option<AdminCall> {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::metadata::command::{Answer, Command};
+use crate::metadata::command::{Command, CommandResult};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::register::tests::broker;
 
@@ -72,7 +72,10 @@ fn creating_and_deleting_a_topic_allocates_about_as_much_beside_ten_times_as_man
     let create = |state: &mut ClusterState, name: String| {
         let (record, _) = plan(state, named(&name), (1, 1)).unwrap();
         let id = record.id;
-        assert_eq!(state.apply(Command::CreateTopic(record)), Answer::Done);
+        assert_eq!(
+            state.apply(Command::CreateTopic(record)),
+            CommandResult::Done
+        );
         id
     };
     let allocations = |topics: u32| {

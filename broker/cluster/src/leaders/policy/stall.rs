@@ -73,7 +73,7 @@ impl WriteStallDetector {
         if let Some(ended) = before
             .filter(|w| progress.leads && w.position != position && w.position.0 == position.0)
         {
-            self.note_commit(ended.replaceable, now);
+            self.record_commit(ended.replaceable, now);
         }
         if !progress.is_waiting {
             return StallDecision::default();
@@ -120,7 +120,7 @@ impl WriteStallDetector {
         self.earlier_resignations = times.filter(|at| now - **at >= STALL_TIMEOUT).count();
     }
 
-    fn note_commit(&mut self, took: Duration, now: Instant) {
+    fn record_commit(&mut self, took: Duration, now: Instant) {
         let slowest = self.slowest(now);
         if took > Duration::ZERO && took >= slowest / 2 {
             self.slowest_commit = Some((took.max(slowest), now));
@@ -206,16 +206,16 @@ mod tests {
             Self(WriteStallDetector::default(), Instant::now())
         }
 
-        /// The time in ms until a verdict is `wanted`, within `limit_ms`.
+        /// The time in ms until a verdict is `matches`, within `limit_ms`.
         fn until(
             &mut self,
             (progress, is_replaceable): (WriteProgress, bool),
             limit_ms: u64,
-            wanted: impl Fn(StallDecision) -> bool,
+            matches: impl Fn(StallDecision) -> bool,
         ) -> Option<u64> {
             (0..=limit_ms).step_by(250).find(|_| {
                 self.1 += STALL_CHECK_INTERVAL;
-                wanted(
+                matches(
                     self.0
                         .observe((Uuid::ZERO, 0), &progress, || is_replaceable, self.1),
                 )
@@ -223,7 +223,7 @@ mod tests {
         }
 
         fn until_resigned(&mut self, progress: WriteProgress, limit_ms: u64) -> Option<u64> {
-            self.until((progress, true), limit_ms, |verdict| verdict.resign)
+            self.until((progress, true), limit_ms, |decision| decision.resign)
         }
     }
 

@@ -1,6 +1,6 @@
 //! Which replica succeeds a leader that gives way, and what a stopping broker still has to do.
 
-use crate::metadata::command::Duty;
+use crate::metadata::command::LifecycleState;
 use crate::metadata::state::ClusterState;
 use logd_replication::peers::PeerHealth;
 use logd_replication::raft::{DiskId, Members};
@@ -118,7 +118,7 @@ pub enum Choice {
 
 /// Chooses the best follower that is ready. A better one gets a moment to answer too.
 pub fn choose_successor(reason: TransferReason, ranked: &[Readiness], phase: ProbePhase) -> Choice {
-    let first = |wanted| ranked.iter().position(|readiness| *readiness == wanted);
+    let first = |state| ranked.iter().position(|readiness| *readiness == state);
     let pending = first(Readiness::Pending);
     let ready = first(Readiness::Ready);
     let has_better_pending =
@@ -185,7 +185,7 @@ pub fn preferred_transferee(
 ) -> Option<DiskId> {
     let preferred = *assigned.first()?;
     let disk = state.brokers.get(&preferred)?.replica;
-    let members = (state.takes_more(preferred) && is_eligible(disk)).then(members)?;
+    let members = (state.accepts_replicas(preferred) && is_eligible(disk)).then(members)?;
     (members.voters.contains(&disk) && !members.changing && members.is_caught_up(disk))
         .then_some(disk)
 }
@@ -198,10 +198,14 @@ pub fn drain_candidates(
     members: &Members,
     is_alive: impl Fn(DiskId) -> bool,
 ) -> Vec<DiskId> {
-    if state.duty(leader) == Duty::Active {
+    if state.lifecycle(leader) == LifecycleState::Active {
         return Vec::new();
     }
-    let is_active = |disk: DiskId| state.node_of(disk).is_some_and(|n| state.takes_more(n));
+    let is_active = |disk: DiskId| {
+        state
+            .node_of(disk)
+            .is_some_and(|n| state.accepts_replicas(n))
+    };
     let can_lead = |disk: &DiskId| {
         is_active(*disk)
             && is_alive(*disk)
@@ -317,12 +321,12 @@ mod tests {
             preferred_transferee(state, &[node], || members.clone(), |_| true)
         };
         assert_eq!((drain(&state), prefer(&state, 2)), (vec![], None));
-        state.duties.insert(1, Duty::Draining);
+        state.lifecycles.insert(1, LifecycleState::Draining);
         assert_eq!(
             (drain(&state), prefer(&state, 3)),
             (vec![current], Some(current))
         );
-        state.duties.insert(3, Duty::Draining);
+        state.lifecycles.insert(3, LifecycleState::Draining);
         assert_eq!((drain(&state), prefer(&state, 3)), (vec![], None));
     }
 }

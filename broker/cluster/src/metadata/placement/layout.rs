@@ -90,7 +90,7 @@ impl<'a> Layout<'a> {
         headroom: &'a Headroom,
     ) -> Self {
         let nodes = state.brokers.keys().copied();
-        let usable = nodes.filter(|node| state.takes_more(*node) && alive(*node));
+        let usable = nodes.filter(|node| state.accepts_replicas(*node) && alive(*node));
         Self {
             state,
             headroom,
@@ -400,14 +400,14 @@ impl<'a> Layout<'a> {
         self.set(list, replicas);
     }
 
-    /// Adds replicas on usable brokers until there are `wanted`, or until one cannot be placed. A lack of space does not
+    /// Adds replicas on usable brokers until there are `factor`, or until one cannot be placed. A lack of space does not
     /// divert a replica to a worse rack.
-    pub fn grow(&mut self, list: usize, wanted: usize) -> Result<(), PlacementObstacle> {
-        for position in self.replicas(list).len()..wanted {
+    pub fn grow(&mut self, list: usize, factor: usize) -> Result<(), PlacementObstacle> {
+        for position in self.replicas(list).len()..factor {
             let candidates = self.in_suitable_racks(list, position, &self.usable);
             let mut result = self.assign(list, position, &candidates);
             if let Err(PlacementObstacle::NoSpace { missing_bytes, .. }) = &mut result {
-                *missing_bytes = missing_bytes.saturating_mul((wanted - position) as u64);
+                *missing_bytes = missing_bytes.saturating_mul((factor - position) as u64);
             }
             result?;
         }
@@ -415,9 +415,9 @@ impl<'a> Layout<'a> {
     }
 
     /// As [`Self::grow`], but adds all replicas or none: two are less available than one.
-    pub fn grow_fully(&mut self, list: usize, wanted: usize) -> Result<(), PlacementObstacle> {
+    pub fn grow_fully(&mut self, list: usize, factor: usize) -> Result<(), PlacementObstacle> {
         let before = self.replicas(list).to_vec();
-        self.grow(list, wanted)
+        self.grow(list, factor)
             .inspect_err(|_| drop(self.set(list, before)))
     }
 

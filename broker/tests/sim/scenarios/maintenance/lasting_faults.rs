@@ -210,7 +210,7 @@ fn move_to_lagging_replica(
     cluster.produce(&orders, 100, 200);
     cluster.reassign(&orders, &[leader, lagging]);
     cluster.wait("the reassignment", 60_000, |c| {
-        c.world.metadata().moving().next().is_none()
+        c.world.metadata().reassignments().next().is_none()
     });
     cluster.check_write_gaps(2_500);
 }

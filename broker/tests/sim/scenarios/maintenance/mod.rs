@@ -8,7 +8,7 @@ mod upgrades;
 
 use crate::harness::broker::DISK_BYTES;
 use cluster::ScriptedCluster;
-use logd::cluster::{Command, Duty};
+use logd::cluster::{Command, LifecycleState};
 use logd::partition::{ReadError, ReadFrom, ReadRequest};
 use std::ops::Range;
 
@@ -226,8 +226,8 @@ fn a_busy_partition_keeps_its_isr_and_can_be_drained() {
             "the ISR has shrunk",
         );
     }
-    let (node, duty) = (cluster.world.node_id(0), Duty::Draining);
-    cluster.propose(Command::SetDuty { node, duty });
+    let (node, lifecycle) = (cluster.world.node_id(0), LifecycleState::Draining);
+    cluster.propose(Command::SetLifecycle { node, lifecycle });
     cluster.wait("another leader", 10_000, |c| {
         c.world
             .serving_leader(orders.start)

@@ -11,7 +11,7 @@
 //! Not here: finding damage (reads, and the scrubber), and a group with one voter: there is nobody to
 //! write it again, and what can still be read is worth more.
 
-use super::notes;
+use super::markers;
 use crate::data_dir::DataDir;
 use bytes::Bytes;
 use logd_storage::{Disk, Log, LogKey, LogOptions};
@@ -23,11 +23,11 @@ use tracing::{info, warn};
 const FOLDER: &str = "healing";
 
 /// The lowest floor: 0 stands for none.
-pub(super) const FIRST: u64 = 1;
+pub(super) const FLOOR_MIN: u64 = 1;
 
 /// What a replica that is written again must not forget.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Note {
+struct RebuildMarker {
     /// It votes once it holds this index.
     floor: u64,
     /// Its vote, as the log kept it.
@@ -36,12 +36,12 @@ struct Note {
     replaced: bool,
 }
 
-fn read(data_dir: &DataDir, key: LogKey) -> io::Result<Option<Note>> {
-    notes::read(data_dir, FOLDER, key)
+fn read(data_dir: &DataDir, key: LogKey) -> io::Result<Option<RebuildMarker>> {
+    markers::read(data_dir, FOLDER, key)
 }
 
-fn write(data_dir: &DataDir, key: LogKey, note: &Note) -> io::Result<()> {
-    notes::write(data_dir, FOLDER, key, note)
+fn write(data_dir: &DataDir, key: LogKey, marker: &RebuildMarker) -> io::Result<()> {
+    markers::write(data_dir, FOLDER, key, marker)
 }
 
 /// Notes that a damaged log is to be written again. Durable on return.
@@ -51,12 +51,12 @@ fn write(data_dir: &DataDir, key: LogKey, note: &Note) -> io::Result<()> {
 pub fn begin(data_dir: &DataDir, log: &Log) -> io::Result<()> {
     let key = log.key();
     // A log that is damaged again before it is whole must still come as far as it had been.
-    let floor = read(data_dir, key)?.map_or(0, |note| note.floor);
+    let floor = read(data_dir, key)?.map_or(0, |marker| marker.floor);
     let last = log.bounds().last.map_or(0, |id| id.index);
     write(
         data_dir,
         key,
-        &Note {
+        &RebuildMarker {
             floor: floor.max(last),
             vote: log.vote().map(|v| v.to_vec()),
             replaced: false,
@@ -64,26 +64,26 @@ pub fn begin(data_dir: &DataDir, log: &Log) -> io::Result<()> {
     )
 }
 
-/// Notes that a replica leaves, because the entry `named` names other members. If it comes back, it
+/// Notes that a replica leaves, because the entry `membership_index` names other members. If it comes back, it
 /// votes once it holds that entry: replicas that lack it may still think that this disk is a voter.
 /// Durable on return.
 ///
 /// # Errors
 /// If the note cannot be written: then the replica stays.
-pub fn leave(data_dir: &DataDir, log: &Log, named: u64) -> io::Result<()> {
-    let note = Note {
-        floor: named.max(FIRST),
+pub fn record_removal(data_dir: &DataDir, log: &Log, membership_index: u64) -> io::Result<()> {
+    let marker = RebuildMarker {
+        floor: membership_index.max(FLOOR_MIN),
         vote: log.vote().map(|v| v.to_vec()),
         replaced: false,
     };
-    write(data_dir, log.key(), &note)
+    write(data_dir, log.key(), &marker)
 }
 
 /// Whether anything is remembered of a replica.
 ///
 /// # Errors
 /// If there is a note and it cannot be read.
-pub(super) fn remembers(data_dir: &DataDir, key: LogKey) -> io::Result<bool> {
+pub(super) fn has_marker(data_dir: &DataDir, key: LogKey) -> io::Result<bool> {
     Ok(read(data_dir, key)?.is_some())
 }
 
@@ -94,12 +94,12 @@ pub(super) fn remembers(data_dir: &DataDir, key: LogKey) -> io::Result<bool> {
 /// If the note cannot be written.
 pub fn set_floor(data_dir: &DataDir, key: LogKey, floor: u64) -> io::Result<()> {
     let known = read(data_dir, key)?;
-    let note = Note {
+    let marker = RebuildMarker {
         floor: floor.max(known.as_ref().map_or(0, |n| n.floor)),
         vote: known.as_ref().and_then(|n| n.vote.clone()),
         replaced: known.is_none_or(|n| n.replaced),
     };
-    write(data_dir, key, &note)
+    write(data_dir, key, &marker)
 }
 
 /// The index that `log` must still reach before it votes, or 0. Forgets a floor that it has reached.
@@ -107,7 +107,7 @@ pub fn set_floor(data_dir: &DataDir, key: LogKey, floor: u64) -> io::Result<()> 
 /// # Errors
 /// If there is a note and it cannot be read.
 pub(crate) fn unreached_floor(data_dir: &DataDir, log: &Log) -> io::Result<u64> {
-    let Some(Note { floor, .. }) = read(data_dir, log.key())? else {
+    let Some(RebuildMarker { floor, .. }) = read(data_dir, log.key())? else {
         return Ok(0);
     };
     if log.bounds().last.is_none_or(|last| last.index < floor) {
@@ -128,35 +128,35 @@ pub async fn open(
     key: LogKey,
     options: LogOptions,
 ) -> Result<(Log, u64), String> {
-    let said = |e: io::Error| format!("its rebuild marker file: {e}");
-    let Some(note) = read(data_dir, key).map_err(said)? else {
+    let marker_error = |e: io::Error| format!("its rebuild marker file: {e}");
+    let Some(marker) = read(data_dir, key).map_err(marker_error)? else {
         let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
         return Ok((log, 0));
     };
-    if !note.replaced && disk.log(key).is_some() {
+    if !marker.replaced && disk.log(key).is_some() {
         disk.delete_log(key).map_err(|e| e.to_string())?;
-        warn!(log = %key, floor = note.floor, "discarding a replica's log to rebuild it from the leader");
+        warn!(log = %key, floor = marker.floor, "discarding a replica's log to rebuild it from the leader");
     }
     let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
-    if !note.replaced {
-        if let Some(vote) = &note.vote {
+    if !marker.replaced {
+        if let Some(vote) = &marker.vote {
             save_vote(&log, Bytes::copy_from_slice(vote)).await?;
         }
-        let replaced = Note {
+        let replaced = RebuildMarker {
             replaced: true,
-            ..note.clone()
+            ..marker.clone()
         };
-        write(data_dir, key, &replaced).map_err(said)?;
+        write(data_dir, key, &replaced).map_err(marker_error)?;
     }
-    Ok((log, note.floor))
+    Ok((log, marker.floor))
 }
 
 async fn save_vote(log: &Log, vote: Bytes) -> Result<(), String> {
-    let (tell, told) = tokio::sync::oneshot::channel();
-    let done = move |result| drop(tell.send(result));
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let done = move |result| drop(sender.send(result));
     log.save_vote(vote, Box::new(done))
         .map_err(|e| e.to_string())?;
-    match told.await {
+    match receiver.await {
         Ok(result) => result.map_err(|e: io::Error| e.to_string()),
         Err(_) => Err("the disk's committer stopped".into()),
     }
@@ -164,7 +164,7 @@ async fn save_vote(log: &Log, vote: Bytes) -> Result<(), String> {
 
 /// Forgets a note whose replica is as far as it must be.
 pub fn end(data_dir: &DataDir, key: LogKey) {
-    match notes::remove(data_dir, FOLDER, key) {
+    match markers::remove(data_dir, FOLDER, key) {
         Ok(true) => info!(log = %key, "replica rebuilt"),
         Ok(false) => {}
         Err(error) => {
@@ -175,7 +175,7 @@ pub fn end(data_dir: &DataDir, key: LogKey) {
 
 /// The topics that have marker files.
 pub(super) fn topics(data_dir: &DataDir) -> io::Result<BTreeSet<[u8; 16]>> {
-    notes::topics(data_dir, FOLDER)
+    markers::topics(data_dir, FOLDER)
 }
 
 /// Forgets all that is noted of these topics, which are deleted.
@@ -183,7 +183,7 @@ pub(super) fn topics(data_dir: &DataDir) -> io::Result<BTreeSet<[u8; 16]>> {
 /// # Errors
 /// If a note stays.
 pub(super) fn forget_topics(data_dir: &DataDir, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
-    notes::forget_topics(data_dir, FOLDER, topics)
+    markers::forget_topics(data_dir, FOLDER, topics)
 }
 
 /// Forgets a note of an earlier generation, which could discard the new log. Durable on return.
@@ -191,8 +191,8 @@ pub(super) fn forget_topics(data_dir: &DataDir, topics: &BTreeSet<[u8; 16]>) -> 
 /// # Errors
 /// If the note may stay.
 pub fn forget(data_dir: &DataDir, key: LogKey) -> io::Result<()> {
-    notes::remove(data_dir, FOLDER, key)?;
-    notes::sync(data_dir, FOLDER)
+    markers::remove(data_dir, FOLDER, key)?;
+    markers::sync(data_dir, FOLDER)
 }
 
 #[cfg(test)]
@@ -207,10 +207,10 @@ mod tests {
 
     async fn with_entries(disk: &Disk, last: u64) -> Log {
         let log = disk.open_log(KEY, LogOptions::default()).unwrap();
-        let (tell, told) = std::sync::mpsc::channel();
-        let done = Box::new(move |result: io::Result<()>| tell.send(result).unwrap());
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let done = Box::new(move |result: io::Result<()>| sender.send(result).unwrap());
         log.append(records(1, 0..last + 1), done).unwrap();
-        told.recv().unwrap().unwrap();
+        receiver.recv().unwrap().unwrap();
         save_vote(&log, Bytes::from_static(b"vote")).await.unwrap();
         log
     }
@@ -253,7 +253,7 @@ mod tests {
     async fn a_replica_that_left_comes_back_with_its_vote_and_a_floor_until_its_topic_is_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let (disk, data_dir) = (disk_at(dir.path()), DataDir::local(dir.path()));
-        leave(&data_dir, &with_entries(&disk, 9).await, 4).unwrap();
+        record_removal(&data_dir, &with_entries(&disk, 9).await, 4).unwrap();
         disk.delete_log(KEY).unwrap();
         let (log, floor) = open(&data_dir, &disk, KEY, LogOptions::default())
             .await
@@ -261,9 +261,9 @@ mod tests {
         assert_eq!((log.bounds().last, floor), (None, 4));
         assert_eq!(log.vote().as_deref(), Some(&b"vote"[..]));
         forget_topics(&data_dir, &BTreeSet::from([[4; 16]])).unwrap();
-        assert!(remembers(&data_dir, KEY).unwrap());
+        assert!(has_marker(&data_dir, KEY).unwrap());
         forget_topics(&data_dir, &BTreeSet::from([KEY.topic])).unwrap();
-        assert!(!remembers(&data_dir, KEY).unwrap());
+        assert!(!has_marker(&data_dir, KEY).unwrap());
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! Small notes about single replicas beside their logs: one JSON file each, in a folder per kind.
 //!
 //! Promise: a note that was written is there after a power loss, whole or as it was before.
-//! Not here: what a note says (`heal`, `generations`).
+//! Not here: what a note says (`rebuild`, `generations`).
 
 use crate::data_dir::DataDir;
 use logd_proto::collect::CollectBTree;
@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
-fn in_digits(topic: &[u8; 16]) -> String {
+fn to_hex(topic: &[u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(*topic))
 }
 
 /// The path of a replica's note of one kind.
 fn path_of(data_dir: &DataDir, folder: &str, key: LogKey) -> PathBuf {
-    let name = format!("{}-{}.json", in_digits(&key.topic), key.partition);
+    let name = format!("{}-{}.json", to_hex(&key.topic), key.partition);
     data_dir.root.join(folder).join(name)
 }
 
@@ -41,7 +41,7 @@ pub(super) fn write(
     data_dir: &DataDir,
     folder: &str,
     key: LogKey,
-    note: &impl Serialize,
+    marker: &impl Serialize,
 ) -> io::Result<()> {
     let DataDir { fs, root } = data_dir;
     if !fs.exists(&root.join(folder)) {
@@ -49,7 +49,10 @@ pub(super) fn write(
         // The folder's own name is in its parent.
         fs.sync_dir(root)?;
     }
-    data_dir.replace(&path_of(data_dir, folder, key), &serde_json::to_vec(note)?)
+    data_dir.replace(
+        &path_of(data_dir, folder, key),
+        &serde_json::to_vec(marker)?,
+    )
 }
 
 /// True if there was one.
@@ -93,13 +96,13 @@ pub(super) fn forget_topics(
     folder: &str,
     topics: &BTreeSet<[u8; 16]>,
 ) -> io::Result<()> {
-    let topics: BTreeSet<String> = topics.iter().map(in_digits).collect_btree();
+    let topics: BTreeSet<String> = topics.iter().map(to_hex).collect_btree();
     let folder = data_dir.root.join(folder);
-    let notes = match data_dir.fs.read_dir(&folder) {
+    let names = match data_dir.fs.read_dir(&folder) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        notes => notes?,
+        names => names?,
     };
-    for name in notes {
+    for name in names {
         let topic = name.split('-').next();
         if topic.is_some_and(|topic| topics.contains(topic)) {
             match data_dir.fs.remove_file(&folder.join(&name)) {
