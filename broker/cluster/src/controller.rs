@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-/// How often the metadata group's members are looked at, besides at every change of the brokers.
+/// How often the metadata group's members are checked, in addition to every change of the metadata.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Short, because the same task maintains the quorum, and soon tries again.
@@ -82,8 +82,7 @@ impl Controller {
         let view = self.metadata.view();
         let me = self.metadata.disk();
         if view.node_of(me).is_none() {
-            // Our own registration is not applied yet: nobody is removed because of a state that lacks
-            // ourselves.
+            // This broker's registration is not applied yet, and such an outdated state must not remove any member.
             return;
         }
         if !self
@@ -91,8 +90,8 @@ impl Controller {
             .group
             .is_purged_before_term(self.metadata.lineage().term)
         {
-            // The log is cut behind the forced recovery first. Otherwise a former voter that receives
-            // the older entries would think that it still votes, perhaps alone.
+            // The log is first purged up to the forced recovery. Otherwise a former voter that receives the older
+            // entries would think that it still votes, perhaps alone.
             if let Err(error) = self.metadata.group.compact().await {
                 debug!(%error, "the metadata log is not yet purged up to its forced recovery");
             }
@@ -121,10 +120,10 @@ impl Controller {
         }
     }
 
-    /// Raises the cluster's feature level as soon as every broker understands the next one. A new cluster
-    /// loses no way back by that, so nothing is logged for it.
+    /// Raises the cluster's feature level as soon as every broker supports the next one. That is not logged for a new
+    /// cluster, which has no earlier release to return to.
     pub(super) async fn raise_feature_level(&self, is_new_cluster: bool) {
-        // `admits` need not be asked: the command is decided from the same state, and from who is connected.
+        // The command needs no check by `admits`, because it is derived from the same state and from the connected brokers.
         let next = |view: &ClusterState| {
             view.next_level(self.feature_level_limit(view), &self.supported_levels(view))
         };
@@ -154,7 +153,7 @@ impl Controller {
         alive.chain(us).collect()
     }
 
-    /// What operators allow; 0 if they set nothing.
+    /// The highest feature level that operators allow, or 0 if they have set no limit.
     pub fn feature_level_max(&self) -> u32 {
         self.metadata.feature_level_max(&self.metadata.view())
     }
@@ -167,7 +166,7 @@ impl Controller {
         }
     }
 
-    /// How many brokers should vote on metadata and do not yet, as far as this one knows.
+    /// How many more brokers should vote on the metadata, as far as this broker knows.
     pub fn missing_metadata_voters(&self) -> usize {
         let view = self.metadata.view();
         let brokers = view.brokers.values();

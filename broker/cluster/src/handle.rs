@@ -48,7 +48,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The cluster as one broker takes part in it. Each part holds only what it uses, and none refers back to this.
+/// One broker's part of the cluster. Each part holds only what it uses, and none refers back to this.
 ///
 /// The trait object saves compile time: rustc would visit every part's types to prove each `async_trait` method `Send`.
 pub struct Cluster(Box<dyn Borrow<ClusterParts> + Send + Sync>);

@@ -38,7 +38,7 @@ impl std::fmt::Debug for BrokerIdentity {
 }
 
 impl BrokerIdentity {
-    /// `build`: what this broker's build understands.
+    /// `build` is the highest feature level that this broker's build supports.
     pub fn new(
         build: FeatureLevel,
         disk: u128,
@@ -81,7 +81,7 @@ impl BrokerIdentity {
         disk_id(u128::from_be_bytes(bytes))
     }
 
-    /// What this broker's build understands.
+    /// The highest feature level that this broker's build supports.
     pub(super) fn build(&self) -> FeatureLevel {
         FeatureLevel::new(self.wire.read().feature_version)
     }
@@ -92,7 +92,7 @@ impl BrokerIdentity {
         wire.node_id = node_id;
     }
 
-    /// Where this broker's metadata comes from. Builds that do not know of recoveries cannot take part from then on.
+    /// Sets the lineage of this broker's metadata. After a forced recovery, builds that do not know of recoveries cannot connect.
     pub(super) fn set_lineage(&self, lineage: Lineage) {
         let mut wire = self.wire.write();
         wire.lineage = lineage.to_wire();
@@ -140,7 +140,7 @@ impl BrokerIdentity {
         self.published_start.load(Ordering::Acquire)
     }
 
-    /// Call this once the disk has it, and before anybody else can.
+    /// Call this after the start is durable on the disk, and before any peer can learn of it.
     pub(super) fn set_published_start(&self, start: u64) {
         self.published_start.store(start, Ordering::Release);
     }

@@ -1,4 +1,4 @@
-//! The cluster as one broker takes part in it. [`start_cluster`] returns a [`Cluster`], which holds the parts.
+//! One broker's part of the cluster. [`start_cluster`] returns a [`Cluster`], which holds the parts.
 //!
 //! | Part | Responsibility |
 //! |---|---|

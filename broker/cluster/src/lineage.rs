@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 /// The last forced recovery of the metadata group; all zeros where there was none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lineage {
-    /// How often it was recovered by now.
+    /// The number of forced recoveries so far.
     pub generation: u32,
-    /// The disk whose log went on.
+    /// The disk from whose log the group continued.
     pub survivor: DiskId,
-    /// The term in which it began.
+    /// The term in which the recovered group began.
     pub term: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The failure detector's verdicts by broker ID, and the brokers that Metadata responses omit.
+//! The failure detector's results by broker ID, and the brokers that Metadata responses omit.
 //!
 //! Tools contact every listed broker and wait for each, so unreachable ones are omitted, like Kafka's fenced
 //! brokers. A broker omits another only while it reaches a majority, itself included, and none of its peers

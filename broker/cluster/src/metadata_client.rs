@@ -35,7 +35,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tracing::{debug, warn};
 
-/// How long a start waits for the metadata group, and a proposal for its answer.
+/// How long a start waits for the metadata group, and a proposal for its result.
 pub(super) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A proposal that found no leader is made again after this.
@@ -44,7 +44,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// How long a command waits for the feature level that it needs, once all brokers understand it.
 const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the metadata group's log is cut behind its snapshot.
+/// How often the metadata group's log is purged up to its snapshot.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long the metadata group's leader may take to describe it.
@@ -142,7 +142,7 @@ impl MetadataClient {
         &self.cluster_id
     }
 
-    /// Where this broker's metadata comes from.
+    /// The lineage of this broker's metadata.
     pub fn lineage(&self) -> Lineage {
         self.identity.lineage()
     }
@@ -516,8 +516,8 @@ impl MetadataClient {
         );
     }
 
-    /// A proposal that another broker passes on: only the leader takes it. `by`: the names in its certificate, if it has
-    /// to speak for itself.
+    /// Handles a proposal that another broker forwards. Only the leader accepts it. `by` has the names in the sender's
+    /// certificate, if the sender may register only itself.
     pub(super) async fn propose_for_peer(
         &self,
         payload: Bytes,
@@ -688,7 +688,7 @@ impl MetadataClient {
         }
     }
 
-    /// Why the metadata group stopped for good, if it did.
+    /// Why the metadata group has stopped permanently, if it has.
     pub fn failure(&self) -> Option<String> {
         self.group.failure()
     }
@@ -717,7 +717,7 @@ fn without_output(result: CommandResult) -> Result<(), CommandError> {
     }
 }
 
-/// The error for an answer that is not the output of its command.
+/// The error for a result that is not the expected output of its command.
 fn error_of(result: CommandResult) -> CommandError {
     match result {
         CommandResult::Refused(why) => CommandError::Refused(why),

@@ -67,10 +67,10 @@ impl PeerRequestRouter {
         })
     }
 
-    /// From here on there is a cluster to answer for.
+    /// Starts routing requests to `cluster`.
     pub(super) fn open(&self, cluster: &Arc<Cluster>) {
         let mut early = self.early_certificates.lock();
-        // A second call could only bring the same one.
+        // A second call could only set the same cluster.
         let _ = self.cluster.set(Arc::downgrade(cluster));
         for (disk, name) in std::mem::take(&mut *early) {
             cluster.controller.record_certificate(disk, &name);
@@ -271,7 +271,7 @@ impl PeerRequestHandler for PeerRequestRouter {
                     }
                 });
             };
-            // A panic there is a bug; the peer is answered all the same.
+            // A panic there is a bug, and the peer still gets its response.
             let _ = run_blocking(compare).await;
         })
     }

@@ -1,6 +1,6 @@
 //! Chooses a follower in a consumer's own rack to serve it (KIP-392).
 //!
-//! Only a follower that keeps up, is connected in both directions and holds the offset is chosen, so that it does not send
+//! Only a follower that is in sync, is connected in both directions and holds the offset is chosen, so that it does not send
 //! the consumer back. `LogReader::check_follower` is the follower's side of this rule.
 
 use crate::handle::Cluster;

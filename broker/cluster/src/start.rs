@@ -96,13 +96,12 @@ async fn enter_cluster(
     };
     let node_id = tokio::select! {
         biased;
-        // A level that is too high also ends the metadata group, but this error says better why.
+        // A level that is too high also stops the metadata group, but this error explains the cause better.
         unsupported = metadata.unsupported_level() => return Err(unsupported.into()),
         entered = Box::pin(entering) => entered?,
         superseded = context.identity.superseded() => return Err(superseded.into()),
         never = announce_address(&context.peers, &spec.seeds) => match never {},
-        // After a restart of all brokers, none votes before the others have told it what it had
-        // acknowledged.
+        // After a restart of all brokers, none votes before the others have reported what it had acknowledged.
         () = cluster.acknowledged.clone().report_to_peers() => {
             return Err(ProposeError::Stopped("the links to peers are gone".into()).into());
         }

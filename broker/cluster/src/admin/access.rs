@@ -1,8 +1,7 @@
-//! ACLs, users, access keys and quotas, which the metadata keeps.
+//! Changes the ACLs, users, access keys and quotas in the metadata.
 //!
-//! Promise: a change is made as a whole or not at all. When it is answered it counts on this broker, and on the others that
-//! it hears, unless one of them is slow.
-//! Not here: what ACLs mean (`access`).
+//! A change is atomic. When its response is sent, it is in effect on this broker and on all live peers, unless one of
+//! them is slow. `logd_base::access` defines what ACLs mean.
 
 use crate::command_error::CommandError;
 use crate::metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
@@ -15,7 +14,7 @@ use logd_replication::peers::FailureDetector;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a change waits for other brokers, and how often they are asked.
+/// How long a change waits for other brokers, and how often it polls them.
 const PEER_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -46,7 +45,7 @@ pub struct AccessAdmin {
 }
 
 impl AccessAdmin {
-    /// Adds ACLs and removes others. What is there already, or is not there, is no error.
+    /// Adds and removes ACLs. Adding an existing one, or removing a missing one, is no error.
     ///
     /// # Errors
     /// If there would be too many, or the metadata group does not accept the command.
@@ -58,7 +57,7 @@ impl AccessAdmin {
         self.alter_access(Command::AlterAcls { add, remove }).await
     }
 
-    /// Gives users keys, or takes them away.
+    /// Sets or deletes users' credentials.
     ///
     /// # Errors
     /// As [`Self::alter_acls`].
@@ -97,7 +96,7 @@ impl AccessAdmin {
         self.alter_access(Command::AlterAccessKeys(change)).await
     }
 
-    /// Sets quotas, or takes them back.
+    /// Sets or deletes quotas.
     ///
     /// # Errors
     /// As [`Self::alter_acls`].
@@ -105,8 +104,8 @@ impl AccessAdmin {
         self.alter_access(Command::AlterQuotas { changes }).await
     }
 
-    /// Waits until the other brokers have applied what this one has: whoever was just allowed something may ask any of
-    /// them next.
+    /// Waits until the other brokers have applied what this one has, because a client that was just granted a
+    /// permission may use it on any of them next.
     async fn await_peers_applied(&self) {
         let index = self.metadata.view().applied;
         let each = self
@@ -121,7 +120,7 @@ impl AccessAdmin {
                 }
             });
         let all = futures_util::future::join_all(each);
-        // The change is made already, so nobody waits for a busy broker.
+        // The change is committed already, so the client does not wait for a busy broker.
         drop(tokio::time::timeout(PEER_APPLY_TIMEOUT, all).await);
     }
 

@@ -1,9 +1,7 @@
-//! Adds partitions to an existing topic. Where they go is a pure function of the state and the
-//! request.
+//! Adds partitions to an existing topic. Their assignment is a pure function of the state and the request (`placement`).
 //!
-//! Promise: partitions that exist stay as they are. Each new one is founded by the disk that its preferred
-//! leader has when it is added, whatever that broker's disk was when the topic was created.
-//! Not here: the rule by which replicas are spread (`placement`).
+//! Existing partitions do not change. Each new one is bootstrapped by the disk that its preferred leader has when it is
+//! added, whichever disk that broker had when the topic was created.
 
 use super::topics::{
     MutationQuotaExceeded, PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX, PartitionQuota,
@@ -29,7 +27,7 @@ pub struct NewPartitions {
     pub topic: String,
     /// The topic's number of partitions afterwards.
     pub count: i32,
-    /// Replicas of each new one; `None`: wherever there is room.
+    /// The replicas of each new partition. With `None`, they are placed automatically.
     pub assignments: Option<Vec<Vec<i32>>>,
     /// The topic is a mirror, and its source has that many.
     pub follows_source: bool,
@@ -97,7 +95,7 @@ fn plan(
     })
 }
 
-/// How many are to be added.
+/// Returns the number of partitions to add.
 fn check_count(topic: &Topic, count: i32) -> Result<usize, CreatePartitionsError> {
     let invalid = |why: String| Err(CreatePartitionsError::InvalidPartitions(why));
     let now = topic.partitions.len();
@@ -165,7 +163,7 @@ fn assigned(
 }
 
 impl TopicAdmin {
-    /// Adds partitions to topics; an answer comes once they serve, or at the deadline.
+    /// Adds partitions to topics. It returns once they have leaders, or at the deadline.
     pub fn create_partitions<'a>(
         &'a self,
         quota: PartitionQuota<'a>,
@@ -202,7 +200,7 @@ impl TopicAdmin {
         })
     }
 
-    /// What was added; nothing if it was only to be validated.
+    /// Returns the added partitions, or `None` if the request is only validated.
     async fn grow(
         &self,
         request: &NewPartitions,
@@ -400,7 +398,7 @@ mod tests {
             (Some(10), Some(11))
         );
         assert_eq!(t.initial_voters(&s, 1), BTreeSet::from([11]));
-        // A disk that is replaced later changes neither founder.
+        // A later replacement of the disk does not change which disks bootstrap the earlier partitions.
         let wiped = BrokerInfo {
             replica: 12,
             ..s.brokers[&1].clone()

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
 
-/// How long an answer waits until a broker that holds nothing is forgotten.
+/// How long a request waits for a broker without replicas to be unregistered.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -101,10 +101,10 @@ pub struct BrokerAdmin {
 }
 
 impl BrokerAdmin {
-    /// Sets a broker's duty.
+    /// Sets a broker's lifecycle state.
     ///
     /// # Errors
-    /// If there is no such broker, or nowhere to go with what it holds.
+    /// If there is no such broker, or no other broker can take its replicas.
     pub async fn set_lifecycle(
         &self,
         node: i32,
@@ -154,11 +154,10 @@ impl BrokerAdmin {
         })
     }
 
-    /// Forgets a broker that holds nothing; an answer comes when it is forgotten.
+    /// Unregisters a broker that holds no replicas, and waits until that is done.
     ///
     /// # Errors
-    /// If there is no such broker, partitions should be on it, it is the last one, or it takes
-    /// longer.
+    /// If there is no such broker, it has partitions assigned, it is the last one, or the wait times out.
     pub fn unregister(&self, node: i32) -> BoxFuture<'_, Result<(), UnregisterError>> {
         Box::pin(async move {
             let state = self.metadata.view();
@@ -179,7 +178,7 @@ impl BrokerAdmin {
         })
     }
 
-    /// Says that a broker is who shows a certificate with this name; without one it is bound to the next that it shows.
+    /// Binds a broker to a certificate name. Without `identity`, the broker is bound to the next name that it presents.
     ///
     /// # Errors
     /// If there is no such broker, or the metadata group does not accept the command.

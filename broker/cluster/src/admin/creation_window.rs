@@ -37,7 +37,7 @@ impl CreationWindow {
         }
     }
 
-    /// Notes a created topic, and waits until the next may follow. `serving` resolves when all partitions of a topic have
+    /// Records a created topic, and waits until the next may follow. `serving` resolves when all partitions of a topic have
     /// leaders.
     pub async fn add<F: Future>(
         &mut self,

@@ -1,12 +1,11 @@
-//! Settings of consumer groups. They are kept in the metadata, whether or not the group exists.
+//! Changes the settings of consumer groups. They are kept in the metadata, whether or not the group exists.
 //!
-//! Promise: a change is made as a whole or not at all. The number of groups with settings is
-//! limited, because a client that may change one group's settings may name any number of groups.
-//! Settings stay when their group is deleted, as in Kafka; they go when they are deleted
+//! A change is atomic. The number of groups with settings is limited, because a client that may change one group's
+//! settings may name any number of groups. As in Kafka, settings outlive their group, and stay until they are deleted
 //! themselves.
-//! Invariant: the resulting state depends on the commands alone, not on which settings this
-//! broker's version knows. Settings are checked before they are proposed.
-//! Not here: what settings there are, and whom they are for (`config::group`).
+//!
+//! The resulting state depends on the commands alone, and not on which settings this broker's version knows. So
+//! settings are validated before they are proposed. `config::group` declares them, and the groups that they apply to.
 
 use super::topic_configs::ConfigAdmin;
 use crate::command_error::CommandError;
@@ -78,7 +77,7 @@ fn log_change(request: &GroupAlteration) {
 }
 
 impl ConfigAdmin {
-    /// Sets and deletes settings of a group. `validate_only`: only checks whether that is possible.
+    /// Sets and deletes settings of a group. With `validate_only`, it only checks the change.
     ///
     /// # Errors
     /// If the name or a setting is not valid, too many groups have settings, or the metadata group
@@ -236,7 +235,7 @@ mod tests {
     fn only_what_can_hold_is_proposed_in_the_form_in_which_it_is_kept() {
         let kept = checked("g", set(SESSION, ConfigChange::Set(" 050000".into()))).unwrap();
         assert_eq!(kept, request("g", false, &[(SESSION, Some("50000"))]));
-        // Tools clean up what they may have set before.
+        // Tools delete settings that they may have set before, so an unknown name is accepted.
         let deleted = checked("g", set("no.such", ConfigChange::Delete)).unwrap();
         assert_eq!(deleted, request("g", false, &[("no.such", None)]));
         for (name, change) in [

@@ -16,7 +16,7 @@ use logd_replication::partition::PartitionRegistry;
 use std::io;
 use std::sync::Arc;
 
-/// Moves in one command.
+/// The most moves in one command.
 const MOVES_PER_COMMAND_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -58,8 +58,8 @@ pub struct ReassignmentAdmin {
 }
 
 impl ReassignmentAdmin {
-    /// Asks for moves, or for their cancellation. Returns for each whether it was accepted.
-    /// `may_change_factor`: whether a partition may get more or fewer replicas than it has.
+    /// Starts or cancels reassignments, and returns for each whether it was accepted. `may_change_factor` allows a
+    /// partition to get more or fewer replicas than it has.
     pub fn move_partitions(
         &self,
         moves: Vec<Move>,
@@ -119,7 +119,7 @@ impl ReassignmentAdmin {
             let (from, to) = (now.len(), target.len());
             return Err(MoveError::FactorChange { from, to });
         }
-        // A group that does not exist yet cannot be moved: nobody would know who founds it.
+        // A Raft group that does not exist yet cannot be reassigned, because it would be unclear which disk bootstraps it.
         let led = self.leaders.get(&change.topic.0, index).is_some();
         let led_here = self.registry.get(&change.topic.0, index);
         if led || led_here.is_some_and(|p| p.leadership().serving) {
@@ -154,7 +154,7 @@ impl ReassignmentAdmin {
         })
     }
 
-    /// Asks for every move of a plan, in pieces; the moves themselves are made a few at a time.
+    /// Proposes all moves of a plan, in chunks. The leaders then copy a few partitions at a time.
     ///
     /// # Errors
     /// As [`Self::plan_rebalance`].
@@ -170,7 +170,7 @@ impl ReassignmentAdmin {
         Ok(results)
     }
 
-    /// Cancels every move that is under way. No automatic repair starts one of them again.
+    /// Cancels every reassignment in progress. No automatic repair starts one of them again.
     pub async fn cancel_moves(&self) -> MoveResults {
         let view = self.metadata.view();
         let back = view.reassignments().map(|(topic, partition)| Move {

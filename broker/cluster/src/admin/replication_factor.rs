@@ -46,7 +46,7 @@ pub enum ReplicationFactorError {
     Unavailable(String),
 }
 
-/// The `factor` replicas that would be missed most, including the leader's, and what may be exchanged among them.
+/// The `factor` most valuable replicas, including the leader's, and the constraints on exchanging them.
 fn shrink(
     layout: &Layout,
     state: &ClusterState,

@@ -1,12 +1,10 @@
-//! Settings of brokers that are changed at runtime. They are kept in the metadata, for all brokers
-//! or for one.
+//! Changes the brokers' dynamic configuration, which the metadata keeps for all brokers or for one.
 //!
-//! Promise: a change is made as a whole or not at all, and is applied here before it is answered.
-//! Concurrent changes of different keys all take effect.
-//! Invariant: the resulting state depends on the commands alone, not on which settings this
-//! broker's version knows. Settings are checked before they are proposed, and again by each broker
-//! that uses them.
-//! Not here: what settings there are, and what uses them (`config::live`, `node`).
+//! A change is atomic, and is applied on this broker before the response. Concurrent changes of different keys all take effect.
+//!
+//! The resulting state depends on the commands alone, and not on which settings this broker's version knows. So
+//! settings are validated before they are proposed, and again by each broker that uses them. `config::live` declares
+//! the settings, and `node` applies them.
 
 use super::topic_configs::{APPLY_TIMEOUT, ConfigAdmin};
 use crate::command_error::CommandError;
@@ -75,7 +73,7 @@ fn normalized(
     })
 }
 
-/// Logs settings that have no effect, for whoever wonders later why they do nothing.
+/// Logs the settings that have no effect, so that an operator can find out why.
 fn warn_of_unused(set: &[String]) {
     for unused in set.iter().filter_map(|name| settings::unused_of(name)) {
         let (name, why) = (unused.name, unused.meaning);
@@ -87,8 +85,8 @@ fn warn_of_unused(set: &[String]) {
 }
 
 impl ConfigAdmin {
-    /// Sets and deletes settings of one broker, or of all. This broker uses them when the answer
-    /// comes, the others a moment later. `validate_only`: only checks whether that is possible.
+    /// Sets and deletes settings of one broker, or of all. This broker uses them when the call returns, and the others
+    /// a moment later. With `validate_only`, it only checks the change.
     ///
     /// # Errors
     /// If there is no such broker, a setting is not valid, or the metadata group does not accept
@@ -140,7 +138,7 @@ impl ConfigAdmin {
         })
     }
 
-    /// Checks what is to be set, and returns it in the form in which it is stored.
+    /// Validates the new values, and returns them in the form in which they are stored.
     fn check_setting(
         &self,
         view: &ClusterState,
@@ -154,7 +152,7 @@ impl ConfigAdmin {
         let keys = request.alteration.changes.keys();
         let named: BTreeSet<String> = keys.cloned().collect_btree();
         let kept = settings::check(&self.settings.snapshot(), request.broker, &named, &after)?;
-        // All brokers must have the same value of this one.
+        // This setting must have the same value on all brokers.
         match request.broker.is_some() && kept.contains_key(MIN_INSYNC) {
             true => Err(AlterBrokerError::ClusterWideOnly),
             false => Ok(kept),
@@ -194,10 +192,10 @@ impl ConfigAdmin {
             && here.all(|p| *p.config().defaults() == now.topics)
     }
 
-    /// Brokers that speak only TLS lock out those that cannot.
+    /// Brokers that accept only TLS would lock out those that cannot use it.
     ///
     /// # Errors
-    /// Which broker does not reach all others over TLS yet.
+    /// Names a broker that does not reach all others over TLS yet.
     async fn all_reach_all_over_tls(&self) -> Result<(), String> {
         let view = self.metadata.view();
         let others = view.brokers.len().saturating_sub(1) as u32;

@@ -1,9 +1,8 @@
 //! Changes topics' configurations. The result is a pure function of the topic and the change.
 //!
-//! Promise: a change is made as a whole or not at all, and only if `config::topic` accepts the
-//! result. Concurrent changes of different keys all take effect, because a command holds the
-//! change, not its result.
-//! Not here: who may ask, and what open partitions do about it (`reconcile`).
+//! A change is atomic, and is made only if `config::topic` accepts the result. Concurrent changes of different keys all
+//! take effect, because a command holds the change and not its result. The caller authorizes the request, and
+//! `reconcile` reconfigures the open partitions.
 
 use crate::command_error::CommandError;
 use crate::metadata::command::{Alteration, Command, Refusal, TopicId};
@@ -19,11 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
 
-/// How long an answer waits for this broker's own replicas to use the change, which is made either
-/// way.
+/// How long a response waits for this broker's own replicas to use a change. The change is committed either way.
 pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Logs configurations that have no effect, for whoever wonders later why they do nothing.
+/// Logs the settings that have no effect, so that an operator can find out why.
 pub(super) fn log_unused<'a>(topic: &str, names: impl IntoIterator<Item = &'a String>) {
     for (name, why) in topic_config::without_effect(names) {
         info!(
@@ -45,9 +43,8 @@ pub struct ConfigAdmin {
 }
 
 impl ConfigAdmin {
-    /// Changes a topic's configuration in the whole cluster. This broker's replicas use it when the
-    /// answer comes, the others' a moment later. `validate_only`: only checks whether that is
-    /// possible.
+    /// Changes a topic's configuration in the whole cluster. This broker's replicas use it when the call returns, and
+    /// the others a moment later. With `validate_only`, it only checks the change.
     ///
     /// # Errors
     /// If there is no such topic, the change is not valid, or the metadata group does not accept

@@ -1,9 +1,7 @@
-//! Creates and deletes topics: names, numbers, assignments, configuration.
+//! Validates, creates and deletes topics.
 //!
-//! Promise: once the creation of a topic is answered, the topic serves.
-//! [`plan`] turns a client's request into a command. It is pure, except that the new topic's id is
-//! random.
-//! Not here: where replicas go if the client does not say (`placement`).
+//! When a creation succeeds, the topic's partitions have leaders. [`plan`] turns a client's request into a command, and
+//! is pure except for the new topic's random ID. `placement` assigns the replicas if the client does not.
 
 use super::creation_window::CreationWindow;
 use super::topic_configs::log_unused;
@@ -39,7 +37,7 @@ pub(super) use logd_proto::limits::PARTITIONS_PER_TOPIC_MAX;
 /// Partitions that one request may create, as in Kafka: each is a group with its tasks and files.
 pub(super) const PARTITIONS_PER_REQUEST_MAX: i32 = 10_000;
 
-/// Charges a number of partitions to the client that wants them; false if its quota does not admit them.
+/// Charges a number of partitions to the requesting client. Returns false if its quota does not admit them.
 pub type PartitionQuota<'a> = &'a (dyn Fn(i32) -> bool + Sync);
 
 /// A client's `controller_mutation_rate` does not admit a change now.
@@ -189,9 +187,9 @@ fn permit_single_copy(
     Ok(())
 }
 
-/// How many replicas the client wants for good. `None` while there are fewer than
-/// [`DEFAULT_REPLICATION`] brokers, as the client has no choice then: such a topic gets more replicas
-/// when the cluster grows. Witnesses count here: with one, two replicas are a choice.
+/// The replication factor that the client has chosen for the long term. It is `None` while there are fewer than
+/// [`DEFAULT_REPLICATION`] brokers, because the client has no choice then: such a topic gets more replicas when the
+/// cluster grows. Witnesses count here, because with one, two replicas are a choice.
 fn chosen_factor(state: &ClusterState, topic: &NewTopic) -> Option<i16> {
     let assigned = topic.assignments.first().map(|(_, r)| r.len());
     let factor = assigned.and_then(|w| i16::try_from(w).ok());
@@ -366,7 +364,7 @@ impl TopicAdmin {
         cluster_size(&state, seeds)
     }
 
-    /// Creates topics; an answer comes once the partitions serve, or at the deadline.
+    /// Creates topics. It returns once their partitions have leaders, or at the deadline.
     pub fn create_topics(
         &self,
         topics: Vec<NewTopic>,
@@ -398,7 +396,7 @@ impl TopicAdmin {
             let mut budget = PARTITIONS_PER_REQUEST_MAX;
             let mut window = CreationWindow::new(deadline);
             for topic in topics {
-                // A validation waits for nothing else.
+                // A request that only validates has no other point at which it yields.
                 consume_budget().await;
                 if let Some(Ok(CreatedTopic { id, partitions, .. })) = results.last()
                     && !validate_only
@@ -607,7 +605,7 @@ impl TopicAdmin {
         let mut rounds = self.reconciled.clone();
         let mut leaders = self.leaders.watch();
         for index in indexes {
-            // The leader may be any broker, as it tells all of them.
+            // The leader may be any broker, because it announces itself to all of them.
             loop {
                 rounds.mark_unchanged();
                 leaders.mark_unchanged();
@@ -631,7 +629,7 @@ impl TopicAdmin {
         here.is_some_and(|p| p.leadership().serving) || self.leaders.get(topic, index).is_some()
     }
 
-    /// How many partitions and replicas a topic gets if its creator does not say.
+    /// The default number of partitions and the default replication factor.
     fn defaults(&self) -> (i32, i16) {
         let now = self.settings.snapshot();
         let topics = &now.config.topics;
@@ -645,7 +643,7 @@ impl TopicAdmin {
         topic.map_or(0, |topic| {
             let led = (0..topic.partitions.len() as i32).filter_map(|i| self.leaders.get(id, i));
             let last = led.map(|claim| claim.term).max().unwrap_or(0);
-            // A leader may have been elected that this broker has not heard of yet.
+            // A leader may have been elected whose claim has not reached this broker yet.
             epoch_of(last + 1, topic.epochs_after)
         })
     }

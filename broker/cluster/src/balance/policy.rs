@@ -21,7 +21,7 @@ pub struct BalancerStatus {
     pub next_plan_in: Option<Duration>,
 }
 
-/// What a round of planning came to.
+/// The outcome of a round of planning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RoundOutcome {
     Started(usize),

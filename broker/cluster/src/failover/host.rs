@@ -75,7 +75,7 @@ impl TwoReplicaFailover {
         self.detector.subscribe()
     }
 
-    /// Notifies when a partition's leader or members change.
+    /// Signals when a partition's leader or members change.
     pub(super) fn leader_changes(&self) -> watch::Receiver<()> {
         self.leaders.watch()
     }

@@ -90,7 +90,7 @@ pub fn replica_statuses(
     }
 }
 
-/// What operators are told about a replica of a partition that can fail over.
+/// The status that operators see for a replica of a partition that can fail over.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FailoverStatus {
     /// It leads alone, so new records are on one disk.

@@ -1,6 +1,6 @@
 //! Carries out the failover rules for this broker's replicas.
 //!
-//! Invariant: a replica is fenced only within one round, and stays fenced until the controller's decision is applied
+//! A replica is fenced only within one round, and stays fenced until the controller's decision is applied
 //! here. A timeout is no decision.
 
 use super::host::{TwoReplicaFailover, has_controller};

@@ -1,15 +1,14 @@
-//! Recovers the metadata group by force when most of its voters are gone for good. It works on the
-//! disk of a stopped broker, and goes on from the metadata there.
+//! Recovers the metadata group by force when a majority of its voters is permanently lost. It runs on the disk of a
+//! stopped broker, and continues from the metadata there.
 //!
-//! Promise: nothing is changed that an operator has not accepted, and nothing while the group may
-//! have a majority, as far as the brokers that answer can tell. Afterwards this disk is the group's
-//! only voter, of a new lineage.
-//! Invariant: until the recovery is done, the card says that it has begun, and who voted before.
-//! The broker refuses to start in between; running the recovery again finishes it. Each run asks
-//! the other brokers again.
-//! New members start from a snapshot of what was recovered (`controller`), never from earlier entries.
-//! Not here: what happens to the other brokers (`rejoin`), and to partitions, which are groups of
-//! their own (`partition`).
+//! Nothing changes unless an operator has accepted the loss, or while the reachable brokers indicate that the group may
+//! have a majority. Afterwards this disk is the group's only voter, in a new lineage.
+//!
+//! Until the recovery ends, the membership file records that it has begun, and who the voters were. The broker refuses
+//! to start meanwhile, and running the recovery again finishes it. Each run contacts the other brokers again. New
+//! members start from a snapshot of the recovered state (`controller`), and never from earlier entries.
+//!
+//! `rejoin` brings the other brokers back. Partitions have their own Raft groups, which `partition` recovers.
 
 use crate::data_dir::DataDir;
 use crate::lineage::Lineage;
@@ -30,8 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
-/// How far the new term is above every term known here: what is left of the old group may still
-/// hold some elections.
+/// How far the new term is above every term known here. The remains of the old group may still hold some elections.
 const TERM_GAP: u64 = 1_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +53,7 @@ pub enum MetadataRecoveryError {
     Interrupted(String),
 }
 
-/// Why the metadata group is not to be recovered by force from this disk.
+/// Why the metadata group must not be recovered by force from this disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataRecoveryRefusal {
     #[error(
@@ -83,7 +81,7 @@ pub enum MetadataRecoveryRefusal {
     OnlyVoter,
 }
 
-/// A broker of our cluster that answers.
+/// A broker of this cluster that responds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReachableBroker {
     pub disk: DiskId,
@@ -92,8 +90,7 @@ pub struct ReachableBroker {
     pub has_leader: bool,
 }
 
-/// The generation that a recovery from this disk would begin. `voters`: who votes in its group; two
-/// sets while the voters are being changed.
+/// The generation that a recovery from this disk would begin. `voters` has two sets during joint consensus.
 fn decide(
     me: DiskId,
     ours: Lineage,
@@ -112,8 +109,7 @@ fn decide(
     let diverges =
         |b: &ReachableBroker| b.lineage.generation == ours.generation && b.lineage != ours;
     if reachable.iter().any(diverges) {
-        // Two groups were recovered apart from each other. One of them needs a later generation
-        // than the other.
+        // Two groups were recovered independently. One of them needs a later generation than the other.
         return Ok(next);
     }
     let same_lineage = || reachable.iter().filter(|b| b.lineage == ours);
@@ -139,14 +135,14 @@ fn decide(
     }
 }
 
-/// What was found, and what would be done.
+/// The state of the disk and of the other brokers, and the resulting decision.
 #[derive(Debug)]
 pub struct RecoveryPlan {
     membership: MembershipFile,
     me: DiskId,
     last: EntryId,
     voters: Vec<BTreeSet<DiskId>>,
-    /// What each address said.
+    /// The response from each address.
     responses: BTreeMap<String, Result<SeedIdentity, String>>,
     decision: Result<u32, MetadataRecoveryRefusal>,
 }
@@ -159,7 +155,7 @@ pub struct MetadataRecovery {
 }
 
 impl MetadataRecovery {
-    /// Reads what the disk has, and asks at every known address who is there. Changes nothing.
+    /// Reads the disk, and identifies the broker at every known address. It changes nothing.
     ///
     /// # Errors
     /// If there is no metadata here to recover from.
@@ -299,7 +295,7 @@ fn reachable_brokers(
 }
 
 impl RecoveryPlan {
-    /// Why it would be refused, if it would be.
+    /// The reason why the recovery would be refused, if any.
     pub fn refusal(&self) -> Option<&MetadataRecoveryRefusal> {
         self.decision.as_ref().err()
     }
@@ -472,7 +468,7 @@ mod tests {
         assert_eq!(decide(FIRST, &[broker(2, other)]), Err(later));
     }
 
-    /// A disk with a metadata log, and a card in which a recovery has begun of a group of three.
+    /// A disk with a metadata log, whose membership file records an unfinished recovery of a group of three.
     async fn interrupted(dir: &Path) -> Disk {
         let options = disk_options();
         let disk = Disk::open(Arc::new(RealFs), dir, options, &|_| {}).unwrap();

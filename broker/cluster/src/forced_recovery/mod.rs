@@ -1,8 +1,7 @@
-//! Recovers a partition, or the metadata, when a majority is gone for good and an operator accepts
-//! the loss.
+//! Recovers a partition, or the metadata, when a majority is permanently lost and an operator accepts the loss of data.
 //!
-//! Not here: what each disk does about it (`replicas::generations`), and how other brokers give up
-//! their metadata (`membership::rejoin`).
+//! `replicas::generations` applies a partition's recovery to each disk, and `membership::rejoin` makes the other
+//! brokers discard their old metadata.
 
 pub(super) mod metadata;
 pub(super) mod partition;

@@ -1,9 +1,7 @@
-//! Recovers a partition by force: says what this broker has of it, and writes the decision into the
-//! metadata.
+//! Recovers a partition by force: reports this broker's replica, and writes the decision into the metadata.
 //!
-//! Promise: the decision is made once, in the metadata, before any disk acts on it. The survivor's
-//! reconciler carries it out, after a crash too.
-//! Not here: the decision (`rules`), what disks do (`generations`), asking the others (`operator`).
+//! The decision is committed once, before any disk acts on it. The survivor's reconciler carries it out, even after a
+//! crash (`generations`). `operator` collects the brokers' reports, and `rules` chooses the survivor.
 
 use super::rules::{ReplicaReport, SurvivorChoice};
 use crate::command_error::CommandError;
@@ -25,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
 
-/// How long an answer waits until the survivor leads. The recovery goes on after that.
+/// How long a response waits for the survivor to lead. The recovery continues after that.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 const BACKUP_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +42,7 @@ pub enum RecoverError {
     Unavailable(String),
 }
 
-/// A decision that is in the metadata.
+/// A recovery that is committed in the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveryOutcome {
     pub generation: u32,
@@ -52,7 +50,7 @@ pub struct RecoveryOutcome {
     pub has_leader: bool,
 }
 
-/// Recovers partitions that have lost their majority for good.
+/// Recovers partitions that have permanently lost their majority.
 pub struct PartitionRecovery {
     pub(crate) metadata: Arc<MetadataClient>,
     pub(crate) liveness: Arc<BrokerLiveness>,
@@ -64,7 +62,7 @@ pub struct PartitionRecovery {
 }
 
 impl PartitionRecovery {
-    /// What this broker's disk has of a partition.
+    /// Describes this broker's replica of a partition.
     pub fn local_replica(&self, topic: &Uuid, index: i32) -> ReplicaReport {
         let key = LogKey {
             topic: topic.to_bytes(),
@@ -119,7 +117,7 @@ impl PartitionRecovery {
     /// Whether the metadata group can commit a decision.
     ///
     /// # Errors
-    /// If nobody leads the metadata group.
+    /// If the metadata group has no leader with a live majority.
     pub fn check_metadata_quorum(&self) -> Result<(), RecoverError> {
         let has_leader = self
             .metadata
@@ -204,7 +202,7 @@ impl PartitionRecovery {
     /// Refuses to replace a backup that has more records than the survivor. An unreadable bucket holds up no recovery.
     ///
     /// # Errors
-    /// With the way to keep the backup.
+    /// The message explains how to keep the backup.
     pub async fn check_backup(
         &self,
         topic: &Topic,

@@ -1,36 +1,36 @@
 //! Whether a partition that has lost its majority may be recovered by force, and from which replica. Pure.
 //!
-//! Promise: a group that has a leader, or could elect one, is left alone. Otherwise the replica
-//! with the longest log survives, as in an election of Raft. Each recovery begins a new generation
-//! of the group. The command names that generation, so two operators at a time recover a partition
-//! only once.
-//! Not here: what a disk does about it (`generations`), asking the brokers (`partition`, `operator`).
+//! A group that has a leader, or could elect one, is not recovered. Otherwise the replica with the longest log
+//! survives, as in a Raft election. Each recovery begins a new generation of the group. The command names that
+//! generation, so two concurrent operators recover a partition only once.
+//!
+//! `partition` and `operator` collect the reports, and `generations` applies the decision to each disk.
 
 use crate::metadata::recoveries::TERM_GAP;
 use logd_proto::collect::CollectBTree;
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a broker has of a partition.
+/// A broker's report of its replica of a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicaReport {
     pub node: i32,
     pub disk: DiskId,
     pub generation: u32,
-    /// Term and index of its last entry; zeros for none.
+    /// The term and index of its last entry, or zeros if it has none.
     pub last: (u64, u64),
     pub end_offset: i64,
-    /// What it knows to be committed; a replica that is not open does not say.
+    /// `None` if the replica is not open.
     pub high_watermark: Option<i64>,
     /// The latest term it knows of.
     pub term: u64,
-    /// It leads, and a majority hears it.
+    /// It leads, and holds its lease.
     pub leads: bool,
     /// It is open and may vote.
     pub votes: bool,
     /// Why it cannot be read.
     pub damage: Option<String>,
-    /// The voters it knows of; two sets while they are being changed.
+    /// The voters that it knows of. There are two sets during joint consensus.
     pub voter_sets: Vec<BTreeSet<DiskId>>,
 }
 
@@ -77,10 +77,10 @@ pub struct SurvivorChoice {
     pub term: u64,
 }
 
-/// Which replica should survive? `silent`: brokers that are alive and have not answered.
+/// Chooses the survivor. `silent` lists the brokers that are alive and have not responded.
 ///
 /// # Errors
-/// Why it should not be recovered by force, or cannot be.
+/// If the partition should not be recovered by force, or cannot be.
 pub fn decide(
     reports: &[ReplicaReport],
     silent: &[i32],
@@ -107,9 +107,9 @@ pub fn decide(
     })
 }
 
-/// Brokers that could elect a leader among themselves, going by the voters that this leader knows.
+/// The brokers that could elect a leader among themselves, according to the voters that the candidate knows.
 fn majority(reports: &[ReplicaReport]) -> Option<Vec<i32>> {
-    // Replicas of different generations do not hear each other, and none votes for a shorter log.
+    // Replicas of different generations ignore each other, and none votes for a shorter log.
     let supporters_of = |candidate: &ReplicaReport| -> BTreeMap<DiskId, i32> {
         let can_vote = |r: &&ReplicaReport| r.votes && r.generation == candidate.generation;
         let voters = reports.iter().filter(can_vote);
@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(decide(&reports[..1], &[], None).map(|c| c.node), Ok(1));
     }
 
-    /// A group that was moving to other brokers, all of which are lost.
+    /// The group was being reassigned to other brokers, all of which are lost.
     #[test]
     fn a_replica_with_an_older_membership_gets_no_vote_from_newer_ones() {
         let before = replica(3, (7, 80));

@@ -5,7 +5,7 @@
 //! is committed, and is shown in the view until the local replica has caught up; it is never stored. If no peer can be
 //! called, the metadata is *stale*, and the ports for clients close.
 //!
-//! A broker that hears of nothing newer keeps serving, so the loss of the metadata quorum alone stops no partition.
+//! A broker that learns of nothing newer keeps serving, so the loss of the metadata quorum alone stops no partition.
 
 mod lag;
 

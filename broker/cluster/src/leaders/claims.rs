@@ -46,7 +46,7 @@ enum Recheck {
 }
 
 impl ClaimQueue {
-    /// Queues a partition for a new claim. May be called with any lock held.
+    /// Queues a partition for a new claim. It may be called with any lock held.
     pub fn push(&self, topic: Uuid, index: i32) {
         self.due.lock().insert((topic, index));
         self.wake.notify_one();

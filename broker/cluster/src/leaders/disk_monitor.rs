@@ -37,7 +37,7 @@ pub struct SyncLatencies {
 }
 
 impl SyncLatencies {
-    /// A sync has ended. Called on the committer's thread: quick.
+    /// Records a completed sync. It runs on the committer's thread, so it must be quick.
     pub fn record(&self, time: Duration) {
         let mut last = self.last.lock();
         if last.len() == WINDOW_SYNCS {

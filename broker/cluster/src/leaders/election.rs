@@ -309,7 +309,7 @@ impl ElectionTask {
         let mut leaderless = Vec::new();
         for partition in self.registry.all() {
             consume_budget().await;
-            // Most replicas follow a live leader, which is much cheaper to look up than their outlook.
+            // Most replicas follow a live leader, which is much cheaper to look up than their election state.
             let leader = partition.raft().role().leader;
             if leader.is_some_and(|disk| disk != me && alive(disk)) && !partition.misses_entries() {
                 continue;
@@ -361,7 +361,7 @@ impl ElectionTask {
                     now,
                 )
             });
-            // This counts only if the disk was elected in that term: then it says itself that it leads.
+            // This counts only if that disk was elected in that term, because then the response is the leader's own claim.
             for (disk, response) in responses.iter().filter(|(_, response)| response.led) {
                 partition.raft().on_leader_claim(*disk, response.term);
             }
@@ -474,7 +474,7 @@ async fn campaign(replica: LeaderlessReplica, permits: Arc<Semaphore>) {
 mod tests {
     use super::*;
 
-    /// Disk 1 among others, of which 3 is dead. Notes what they are asked.
+    /// Disk 1 among others, of which disk 3 is dead. It records the requests to them.
     #[derive(Default)]
     struct RecordingHost(
         parking_lot::Mutex<Vec<(DiskId, rpc::Orphans)>>,

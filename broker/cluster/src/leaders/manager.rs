@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 
-/// Long enough for a client to reach the broker that it was told of.
+/// Long enough for a client to reach the broker that a response has named.
 const SUCCESSOR_ROTATION: Duration = Duration::from_secs(3);
 
 /// How long a transfer waits for the winner of an election to announce itself.
@@ -86,7 +86,7 @@ impl LeadershipManager {
         }
     }
 
-    /// Waits for a leader's claim that `accepts`.
+    /// Waits for a leader's claim that the filter `accepts`.
     pub(super) async fn announced_leader(
         &self,
         topic: &Uuid,

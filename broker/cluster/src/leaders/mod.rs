@@ -5,7 +5,7 @@
 //! 1. The failure detector (`peers`) reports the leader's broker as dead or silent.
 //! 2. [`election`] finds the leaderless replicas, and runs a pre-vote with all live peers.
 //! 3. [`policy`] ranks the candidates, and the best one starts a Raft election.
-//! 4. The winner announces itself ([`claims`]) to every broker's [`table`], which clients are told.
+//! 4. The winner announces itself ([`claims`]) to every broker's [`table`], which answers clients.
 //!    A client that asks earlier waits for that ([`election_wait`], [`first_election`]).
 //!
 //! A live leader gives way on request or by plan ([`requested`], [`preferred`], [`shutdown`]), or when its disk is slow or

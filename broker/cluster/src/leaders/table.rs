@@ -22,10 +22,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Claims in one message: some hundred kilobytes.
+/// The most claims in one message, which then has some hundred kilobytes.
 const CLAIMS_PER_REQUEST_MAX: usize = 4_096;
 
-/// How long a peer may take to note claims; then it is told everything again.
+/// How long a peer may take to accept claims. After that, it is sent all claims again.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A message that a peer did not accept is sent again after this.
@@ -36,26 +36,24 @@ const UNKNOWN_TOPIC_RETENTION: Duration = Duration::from_secs(3_600);
 
 type Key = (Uuid, i32);
 
-/// Who leads a partition.
+/// A leader's announcement that it leads a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     /// How often the partition was recovered by force.
     pub generation: u32,
     pub term: u64,
     pub node: i32,
-    /// The disks that vote in the group, and those of them that keep up.
+    /// The disks that vote in the group, and those of them that are in sync.
     pub voters: Vec<DiskId>,
     pub in_sync: Vec<DiskId>,
     /// Learners: disks that receive the log and do not vote.
     pub learners: Vec<DiskId>,
-    /// One more than the index of the committed entry that names the members; 0 while they are
-    /// being changed.
+    /// One more than the index of the committed membership entry, or 0 during a membership change.
     pub membership_version: u64,
 }
 
 impl Claim {
-    /// The later of two claims is greater by this. What is left of a group that was recovered by
-    /// force does not count, however high its terms are.
+    /// Orders claims. The remains of a group that was recovered by force come first, however high their terms are, and so lose.
     fn epoch(&self) -> (u32, u64) {
         (self.generation, self.term)
     }
@@ -85,7 +83,7 @@ impl Claim {
             && self.has_live_majority(view, is_alive)
     }
 
-    /// True if each of the brokers that should hold the partition keeps up with its leader.
+    /// Whether the replicas on all of these brokers are in sync.
     pub fn is_in_sync_on(&self, view: &ClusterState, nodes: &[i32]) -> bool {
         nodes.iter().all(|node| {
             let disk = view.brokers.get(node).map(|b| b.replica);
@@ -94,7 +92,7 @@ impl Claim {
     }
 }
 
-/// The number before the first change: 0 stands for "nothing told yet".
+/// The change number before the first change. It is not 0, which means that a peer has been sent nothing yet.
 const NO_CHANGE: u64 = 1;
 
 #[derive(Debug)]
@@ -152,7 +150,7 @@ impl ClaimMap {
 pub struct LeaderTable {
     table: RwLock<ClaimMap>,
     changed: watch::Sender<u64>,
-    /// Wakes those who wait for a leader, whoever it is.
+    /// Wakes the tasks that wait for any broker's claim.
     updated: watch::Sender<()>,
 }
 
@@ -216,12 +214,12 @@ impl LeaderTable {
         live.map(|(_, disk)| disk).collect_btree()
     }
 
-    /// Wakes whenever a claim was noted.
+    /// Signals whenever a claim is recorded.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.updated.subscribe()
     }
 
-    /// This broker leads.
+    /// Records this broker's own claim.
     pub fn claim(&self, topic: Uuid, index: i32, claim: Claim) {
         let number = {
             let mut table = self.table.write();
@@ -239,12 +237,12 @@ impl LeaderTable {
         self.updated.send_replace(());
     }
 
-    /// Notes what another broker says that it leads.
+    /// Records the claims that another broker announces.
     pub fn record(&self, leaders: rpc::Leaders) {
         self.merge(leaders, |known, claim| known.epoch() <= claim.epoch());
     }
 
-    /// Notes claims that a third broker passes on. Within one term they may be older than the known ones.
+    /// Records claims that a third broker passes on. Within one term they may be older than the known ones.
     pub fn record_relayed(&self, leaders: rpc::Leaders) {
         self.merge(leaders, |known, claim| known.epoch() < claim.epoch());
     }
@@ -303,7 +301,7 @@ impl LeaderTable {
         });
     }
 
-    /// Own claims that changed after `since`, and the number to go on from.
+    /// The claims of broker `me` that changed after `since`, and the number of the last change.
     fn claims_since(&self, me: i32, since: u64) -> (Vec<rpc::Leader>, u64) {
         let table = self.table.read();
         let keys: BTreeSet<Key> = if since == 0 {
@@ -349,11 +347,11 @@ impl LeaderTable {
 enum Delivery {
     /// It has everything up to this change, or is being sent it.
     Upto(u64),
-    /// It did not accept a message, and is told everything from `retry_at` on.
+    /// It did not accept a message, and is sent all claims at `retry_at`.
     Failed { retry_at: Instant },
 }
 
-/// What this broker has told each peer, and over which connection. Each peer is sent one message at
+/// What this broker has sent to each peer, and over which connection. Each peer is sent one message at
 /// a time, and no peer waits for another.
 #[derive(Debug, Default)]
 struct ClaimDeliveries {
@@ -362,8 +360,8 @@ struct ClaimDeliveries {
 }
 
 impl ClaimDeliveries {
-    /// The peers that are to be told something now, with their connections and the last change that
-    /// each has. A peer that was away starts from nothing.
+    /// The peers that are due a message, with their connections and the last change that each has. A peer that has
+    /// reconnected starts from nothing.
     fn due(
         &mut self,
         peer_states: &PeerStates,
@@ -402,7 +400,7 @@ impl ClaimDeliveries {
         }
     }
 
-    /// The last change that all peers have that are told single changes.
+    /// The last change that has been sent to all peers that receive incremental changes.
     fn oldest_sent(&self) -> Option<u64> {
         let changes = self.sent.values().filter_map(|(_, sent)| match sent {
             Delivery::Upto(change) => Some(*change),
@@ -411,7 +409,7 @@ impl ClaimDeliveries {
         changes.min()
     }
 
-    /// When the next peer that did not accept a message is told again.
+    /// The time of the next retry for a peer that did not accept a message.
     fn retry_at(&self) -> Option<Instant> {
         let retries = self.sent.values().filter_map(|(_, sent)| match sent {
             Delivery::Failed { retry_at } => Some(*retry_at),
@@ -421,7 +419,7 @@ impl ClaimDeliveries {
     }
 }
 
-/// Tells every peer what this broker leads, until the peers are gone.
+/// Publishes this broker's claims to every peer, until the peers are closed.
 pub async fn publish_claims(leaders: Arc<LeaderTable>, me: i32, peers: Peers) {
     let send = |disk, body| {
         let peers = peers.clone();
@@ -430,7 +428,7 @@ pub async fn publish_claims(leaders: Arc<LeaderTable>, me: i32, peers: Peers) {
     publish_with(&leaders, me, peers.detector().subscribe(), send).await;
 }
 
-/// `send` sends a peer a message; true if it was accepted.
+/// `send` sends a message to a peer, and returns whether it was accepted.
 async fn publish_with<F: Future<Output = bool>>(
     leaders: &LeaderTable,
     me: i32,
@@ -457,7 +455,7 @@ async fn publish_with<F: Future<Output = bool>>(
                 (disk, true)
             });
         }
-        // A peer that is away is told everything when it is back.
+        // A disconnected peer is sent all claims when it reconnects.
         leaders.forget_changes(deliveries.oldest_sent().unwrap_or(u64::MAX - 1));
         let retry_at = deliveries.retry_at();
         tokio::select! {

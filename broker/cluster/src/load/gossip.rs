@@ -52,7 +52,7 @@ struct Sample {
 struct Arrivals(HashMap<ChitchatId, Instant>);
 
 impl Arrivals {
-    /// Notes an arrival, and returns whether the sample counts as new.
+    /// Records an arrival, and returns whether the sample counts as new.
     fn record(&mut self, origin: &ChitchatId) -> bool {
         let now = Instant::now();
         let previous = self.0.insert(origin.clone(), now);

@@ -2,7 +2,7 @@
 //!
 //! Any address may have changed while the brokers were down. Announcements go to the seeds, to the
 //! last known addresses, and to the brokers that those refer to, so one common seed is enough.
-//! Not here: what the receiver does with an announcement (`peers`).
+//! `peers` handles the announcements that a broker receives.
 
 use super::discovery::{SEED_POLL_INTERVAL, SEED_TIMEOUT};
 use futures_util::future::join_all;

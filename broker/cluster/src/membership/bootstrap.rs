@@ -25,7 +25,7 @@ pub struct SeedIdentity {
     /// Empty while it belongs to none.
     pub cluster_id: String,
     pub seeds: Vec<String>,
-    /// What its build understands.
+    /// The highest feature level that its build supports.
     pub build: FeatureLevel,
     /// The level that its cluster uses.
     pub features: FeatureLevel,

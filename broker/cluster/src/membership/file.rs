@@ -24,7 +24,7 @@ pub struct MembershipFile {
     /// Where this broker ran last. If it responds there to a starting broker, that one is a copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Others' disks, and where they were last.
+    /// The other brokers' disks, with their node IDs and last addresses.
     pub peers: BTreeMap<DiskId, (i32, String)>,
     /// The last registered start of each other disk, including replaced ones. A restarted broker applies its metadata
     /// log only after an election, in which an older copy of a disk must not vote.
@@ -33,8 +33,7 @@ pub struct MembershipFile {
     /// The lineage of the metadata log in the same data directory.
     #[serde(default, skip_serializing_if = "Lineage::is_first")]
     pub lineage: Lineage,
-    /// A change of the metadata log that was begun. It is done again, as nobody knows how far it
-    /// came.
+    /// A change of the metadata log that has begun. It is repeated after a crash, because its progress is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<PendingMetadataChange>,
 }
@@ -43,8 +42,7 @@ pub struct MembershipFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PendingMetadataChange {
-    /// This disk becomes the metadata group's only voter. `voters`: who voted before; two sets if
-    /// they were being changed.
+    /// This disk becomes the metadata group's only voter. `voters` has the earlier voters, in two sets during joint consensus.
     Recovery { voters: Vec<BTreeSet<DiskId>> },
     /// The metadata log is of an earlier lineage than this file, and goes to the trash.
     Adoption,

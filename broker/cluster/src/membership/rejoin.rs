@@ -23,11 +23,11 @@ use std::collections::BTreeSet;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-/// What is to become of a member's metadata.
+/// What happens to a former member's metadata.
 #[derive(Debug, PartialEq, Eq)]
 enum RejoinDecision {
     Keep,
-    /// It is out of date, and newer metadata cannot be had yet; why.
+    /// The metadata is outdated, and newer metadata is not available yet, for this reason.
     Wait(String),
     Discard(Lineage),
 }
@@ -55,8 +55,7 @@ fn decide_rejoin(ours: &MembershipFile, responses: &SeedResponses) -> RejoinDeci
     }
 }
 
-/// Brings a member back to its cluster. Seeds that belong to another cluster are a mistake worth
-/// stopping for, and so is an older binary.
+/// Brings a member back to its cluster. It fails if a seed belongs to another cluster, or if this build is too old.
 pub(crate) async fn rejoin(
     spec: &BrokerSpec,
     context: &BrokerContext,
@@ -99,7 +98,7 @@ pub(crate) async fn rejoin(
     }
 }
 
-/// Where others may be: the seeds first.
+/// The addresses at which other brokers may be, the seeds first.
 fn addresses(spec: &BrokerSpec, membership: &MembershipFile) -> Vec<String> {
     let peers = membership.peers.values().map(|(_, rpc)| rpc);
     // The copy of a single broker is a cluster of its own, and takes nothing from its original.

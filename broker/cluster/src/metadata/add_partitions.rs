@@ -10,7 +10,7 @@ pub(crate) fn accepts_assignment(state: &ClusterState, node: i32) -> bool {
 }
 
 impl Topic {
-    /// The disk that a broker had when this partition was created, where that is recorded.
+    /// The disk that a broker had when this partition was created, if that is recorded.
     pub(crate) fn initial_disk(&self, index: i32, node: i32) -> Option<u64> {
         let added = self.added_disks.range(..=index).next_back();
         let disks = added.map_or(&self.disks, |(_, disks)| disks);
@@ -29,7 +29,7 @@ pub(super) fn add_partitions(state: &mut ClusterState, added: PartitionAddition)
     };
     let count = topic.partitions.len() as i32;
     if count == added.end() && topic.partitions.ends_with(&added.partitions) {
-        // It was proposed again because the first answer was lost.
+        // The command was proposed again because the first response was lost.
         return CommandResult::Done;
     }
     if count != added.first {

@@ -14,7 +14,7 @@ use super::stale_plans::stale_broker;
 use super::state::ClusterState;
 
 impl ClusterState {
-    /// Carries out one committed command.
+    /// Applies one committed command.
     pub fn apply(&mut self, command: Command) -> CommandResult {
         let result = self.dispatch(command);
         self.indexes.update(&self.topics, &self.tombstones);

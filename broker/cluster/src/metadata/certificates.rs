@@ -1,14 +1,14 @@
-//! Which certificate a broker has. Pure, part of the state.
+//! Binds each broker to a name in its certificate. Pure, part of the state.
 //!
-//! Promise: a broker that was seen with a certificate is nobody who shows another one: whoever has stolen one broker's key
-//! cannot speak for the others' disks. A renewed certificate keeps its name.
-//! Not here: what makes a certificate a broker's (`tls`), and who looks (`membership::certificates`).
+//! Once a broker is bound, no other certificate can act for it, so one broker's stolen key cannot speak for the other
+//! brokers' disks. A renewed certificate keeps its name. `tls` decides whether a certificate is a broker's, and
+//! `controller` proposes the bindings.
 
 use super::command::{CommandResult, Refusal};
 use super::state::ClusterState;
 use logd_replication::raft::DiskId;
 
-/// Somebody speaks for a broker with a certificate that is not its own.
+/// A peer acts for a broker with a certificate that the broker is not bound to.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the certificate identifies {shown}, but broker {node} is bound to {known}; to accept the new certificate, \
@@ -21,11 +21,11 @@ pub struct CertificateMismatch {
 }
 
 impl ClusterState {
-    /// Whether who shows a certificate with these names may speak for a disk, and register at an address. A new disk
-    /// replaces the broker at that address. A registered disk replaces none, so brokers may swap addresses.
+    /// Checks that a certificate with these names may act for a disk, and register at an address. A new disk replaces
+    /// the broker at that address. A registered disk replaces none, so brokers may swap addresses.
     ///
     /// # Errors
-    /// If the broker there is known by another name.
+    /// If the affected broker is bound to another name.
     pub fn check_certificate(
         &self,
         names: &[String],
@@ -50,7 +50,7 @@ impl ClusterState {
         }
     }
 
-    /// `first`: only if the broker is not known by any name yet.
+    /// With `first`, it binds only a broker that is not bound yet.
     pub(super) fn trust(
         &mut self,
         node: i32,

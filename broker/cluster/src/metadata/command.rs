@@ -1,8 +1,8 @@
-//! What brokers write into the metadata log, and what comes back: commands, what they carry, answers.
+//! The commands of the metadata log, their arguments and their results.
 //!
-//! Invariant: this is a format. What a released build has written decodes for ever, so names stay as they are, and what
-//! is new may be absent. A new command, or a new value in an old one, needs a feature level (`command_level`).
-//! Not here: what a command comes to (`state` and its neighbours), and who may write it when (`features`).
+//! This is a stored format. Whatever a released build has written must always decode, so serialized names never change,
+//! and new fields may be absent. A new command, or a new value in an old one, needs a feature level (`command_level`).
+//! `apply` dispatches the commands, and `features` decides when one may be written.
 
 use super::level::{AboveLevel, FeatureLevel};
 use super::mirror_state::{LinkOptions, MirrorLink, MirrorLoss, MirrorState, MirrorTopic};
@@ -20,7 +20,7 @@ pub use super::topic_id::TopicId;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// The first command of a cluster's life.
+    /// A cluster's first command, which sets its ID.
     #[serde(rename = "found")]
     Bootstrap {
         cluster: String,
@@ -68,25 +68,25 @@ pub enum Command {
     AlterAccessKeys(AccessKeyChange),
     /// A broker has applied all of `resources.file`, so none applies it again.
     ResourcesApplied {},
-    /// A broker is who shows a certificate with this name; absent: with the next name that it shows.
+    /// Binds a broker to the certificate name `identity`. Without one, the broker is bound to the next name that it presents.
     TrustBroker {
         node: i32,
         identity: Option<String>,
-        /// Only if it is known by no name yet.
+        /// The command has an effect only if the broker is not bound yet.
         first: bool,
     },
     AddPartitions(PartitionAddition),
-    /// The replicas on a broker of deleted topics are gone.
+    /// A broker has removed its replicas of these deleted topics.
     Reaped {
         ids: Vec<TopicId>,
-        /// Absent in logs of brokers that were alone.
+        /// It is absent in the logs of early single-broker clusters.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<i32>,
     },
     AllocateProducerIds {
         node: i32,
     },
-    /// Partitions are to have other replicas, or to stay where they were.
+    /// Starts or cancels reassignments.
     SetTargets {
         moves: Vec<Move>,
     },
@@ -103,7 +103,7 @@ pub enum Command {
         topic: TopicId,
         replication_factor: i16,
     },
-    /// These moves are over: the members of the groups are the target replicas.
+    /// Completes these reassignments, because the members of their groups are the target replicas.
     #[serde(rename = "moves_over")]
     CompleteMoves {
         #[serde(rename = "over")]
@@ -126,15 +126,15 @@ pub enum Command {
         #[serde(rename = "duty")]
         lifecycle: LifecycleState,
     },
-    /// Forgets a decommissioned broker that holds nothing any more.
+    /// Unregisters a decommissioned broker that holds no replicas.
     RemoveBroker {
         node: i32,
     },
-    /// The metadata was recovered by force from one disk. `generation`: how often by now.
+    /// The metadata was recovered by force from one disk. `generation` counts these recoveries.
     MetadataRecovered {
         generation: u32,
     },
-    /// Raises the feature level. `starts`: the starts of all disks for which it was decided.
+    /// Raises the feature level. `starts` has the start counter of each disk at the time of the decision.
     RaiseFeatureLevel {
         level: FeatureLevel,
         starts: BTreeMap<u64, u64>,
@@ -229,11 +229,11 @@ pub enum CommandResult {
     Registered {
         node: i32,
     },
-    /// First id of a block of [`PRODUCER_ID_BLOCK`].
+    /// The first ID of a block of [`PRODUCER_ID_BLOCK`].
     ProducerIds {
         first: i64,
     },
-    /// For each of the moves asked for, why it is not made.
+    /// For each requested move, the reason why it was refused, if it was.
     Moves {
         refused: Vec<Option<MoveRefusal>>,
     },
@@ -336,32 +336,32 @@ pub enum MoveRefusal {
     Invalid(String),
 }
 
-/// The node id of a broker that has none yet.
+/// The node ID of a broker that has not been assigned one yet.
 pub const UNASSIGNED: i32 = 0;
 
-/// Ids handed to one broker at a time, as in Kafka: a block lost in a crash is no matter.
+/// The number of IDs that a broker reserves at a time, as in Kafka. Losing a block in a crash does no harm.
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 
 /// A broker as it registers: its disk, its addresses and its build.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerInfo {
-    /// Assigned when it registers first; `UNASSIGNED` asks for that.
+    /// It is assigned at the first registration, which sends `UNASSIGNED`.
     pub id: i32,
-    /// The disk that votes for it.
+    /// The ID of its disk, which identifies it in Raft groups.
     pub replica: u64,
-    /// Raised at each start of that disk.
+    /// The disk's start counter, which rises with each start.
     pub start: u64,
     pub rack: Option<String>,
     pub listeners: BTreeMap<String, (String, u16)>,
     /// `host:port` of its broker-to-broker port.
     #[serde(default)]
     pub rpc: String,
-    /// What its build understands.
+    /// The highest feature level that its build supports.
     #[serde(default)]
     pub features: FeatureLevel,
 }
 
-/// A topic as the log has it.
+/// A topic as it is stored in the log and in snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicRecord {
     pub id: TopicId,
@@ -424,9 +424,9 @@ pub(super) fn is_zero(number: &i32) -> bool {
 #[serde(rename_all = "snake_case")]
 pub enum ConfigChange {
     Set(String),
-    /// Back to the default.
+    /// Restores the default.
     Delete,
-    /// Words with commas between them, added to a list.
+    /// Adds comma-separated items to a list.
     Append(String),
     Subtract(String),
 }
@@ -443,7 +443,7 @@ pub struct Alteration {
 /// A change of the settings of one broker, or of all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerAlteration {
-    /// Absent: all brokers.
+    /// `None` means all brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker: Option<i32>,
     pub alteration: Alteration,
@@ -463,15 +463,15 @@ pub struct GroupAlteration {
     pub values: BTreeMap<String, Option<String>>,
 }
 
-/// Partitions to be added, as the log has them.
+/// The partitions that a command adds to a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionAddition {
     pub topic: TopicId,
-    /// The number of the first new partition: how many there were when the addition was asked for.
+    /// The index of the first new partition, which is the topic's partition count at the time of the request.
     pub first: i32,
-    /// Node ids of each, the preferred leader first.
+    /// The node IDs of each partition's replicas, the preferred leader first.
     pub partitions: Vec<Vec<i32>>,
-    /// The disks that those brokers have: they found the new groups.
+    /// The current disks of those brokers, which bootstrap the new Raft groups.
     pub disks: BTreeMap<i32, u64>,
     /// An operator chose the brokers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -497,7 +497,7 @@ pub struct PlacementRepair {
 pub struct Move {
     pub topic: TopicId,
     pub partition: i32,
-    /// Node ids, the preferred leader first; absent to go back to those before the move.
+    /// The node IDs, the preferred leader first. `None` cancels the reassignment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<Vec<i32>>,
 }
@@ -505,12 +505,12 @@ pub struct Move {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LifecycleState {
-    /// It holds replicas and leads.
+    /// The broker holds replicas and leads partitions.
     #[default]
     Active,
-    /// It leads nothing and gets nothing new: about to be stopped for a while.
+    /// The broker gives up its leaderships and gets no new replicas, because it is about to be stopped for a while.
     Draining,
-    /// Everything on it goes elsewhere, then it is forgotten.
+    /// The broker is being decommissioned: its replicas move elsewhere, and then it is unregistered.
     Leaving,
 }
 
@@ -524,12 +524,12 @@ impl LifecycleState {
     }
 }
 
-/// The last time a partition was recovered by force.
+/// A partition's last forced recovery.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// How often it was recovered by now. Replicas of an earlier generation are ignored.
+    /// It rises with each recovery. Replicas of an earlier generation are ignored.
     pub generation: u32,
-    /// The disk whose log goes on.
+    /// The disk from whose log the partition continues.
     pub survivor: DiskId,
     /// The new generation begins in this term, or in a later one.
     pub term: u64,
@@ -541,14 +541,14 @@ pub struct Recovery {
     pub is_restore: bool,
 }
 
-/// A recovery as a command.
+/// The arguments of [`Command::Recover`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForcedRecovery {
     pub topic: TopicId,
     pub partition: i32,
     #[serde(flatten)]
     pub recovery: Recovery,
-    /// The survivor's broker, and those that are to have the partition too.
+    /// The survivor's broker, followed by the other brokers that are to hold the partition.
     pub target: Vec<i32>,
 }
 

@@ -14,10 +14,10 @@ use logd_proto::Uuid;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The one configuration that is a promise about a topic's replicas.
+/// The only topic setting that depends on the number of replicas.
 pub(crate) const MIN_INSYNC: &str = "min.insync.replicas";
 
-/// Replicas of the partition that has the fewest.
+/// The smallest number of replicas of any partition.
 fn fewest(partitions: &[Vec<i32>]) -> usize {
     partitions.iter().map(Vec::len).min().unwrap_or(usize::MAX)
 }
@@ -62,8 +62,7 @@ pub(super) fn alter_config(
             topic.config = Arc::new(config);
             CommandResult::Done
         }
-        // The client was told so before the proposal. It only happens here if another change
-        // came first.
+        // The change was validated before its proposal, so this happens only if another change came first.
         Err(why) => CommandResult::Refused(Refusal::Config(why.to_string())),
     }
 }
@@ -189,7 +188,7 @@ fn split(items: &str) -> impl Iterator<Item = String> {
     items.filter(|w| !w.is_empty()).map(str::to_owned)
 }
 
-/// The words of a list, followed by the new words that it lacked.
+/// The items of a list, followed by the new items that it lacks.
 fn list_append(list: &str, items: &str) -> String {
     let mut all: Vec<String> = split(list).collect();
     let new: Vec<String> = split(items).filter(|w| !all.contains(w)).collect();
@@ -202,7 +201,7 @@ fn list_subtract(list: &str, items: &str) -> String {
     kept.collect::<Vec<_>>().join(",")
 }
 
-/// The list as it is now.
+/// The current value of a list setting.
 fn list(overrides: &BTreeMap<String, String>, key: &str) -> Result<String, AlterTopicError> {
     let (kind, default) = topic_config::usual(key)?;
     if kind != Kind::List {

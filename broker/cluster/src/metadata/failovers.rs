@@ -1,8 +1,8 @@
-//! The controller's record of two-replica failovers: Vertical Paxos's configuration master. Pure.
+//! The controller's record of two-replica failovers, which makes it the configuration master of Vertical Paxos. Pure.
 //!
-//! Invariant: a failover is granted only from a membership that came after the previous one. So if both replicas ask,
-//! the first wins, and a repeated request changes nothing.
-//! Not here: which topics permit it (`single_copy`), and what replicas do (`cluster::failover`).
+//! A failover is granted only from a membership that came after the previous failover. So if both replicas ask, the
+//! first wins, and a repeated request changes nothing. `single_copy` decides which topics permit a failover, and
+//! `crate::failover` carries it out.
 
 use super::command::{FailoverEnd, FailoverRequest, PartitionFence, TopicId};
 use imbl::OrdMap;

@@ -1,14 +1,15 @@
 //! Whether the cluster's feature level admits a command, and when the level rises. Pure, part of the state.
 //!
-//! Promise: a command is written only when every registered broker's build understands it, so an upgrade one
-//! broker at a time stops nobody. The level rises when the last of them is upgraded, and never falls.
-//! The rise to the baseline waits for nobody: a build below it is refused anyway, and a cluster that does not serve
-//! could not decommission a broker that is gone.
-//! Invariant: the command that raises the level names the starts of all brokers for which it was
-//! decided, and is void if one has started since. A leader or a snapshot from before there were
-//! levels passes on the starts, but not what builds understand.
-//! Not here: the levels (`level`), which one a command needs (`command_level`),
-//! when the next one is asked for (`controller`), who is refused a connection (`peers`).
+//! A command is written only when every registered broker's build supports it, so a rolling upgrade stops no broker.
+//! The level rises when the last broker is upgraded, and never falls. The rise to the baseline waits for no broker: a
+//! build below it is refused anyway, and a cluster that does not serve could not decommission a broker that is gone.
+//!
+//! The command that raises the level names the start counters of all brokers at the time of the decision, and is
+//! refused if one has restarted since. A leader or a snapshot from before feature levels preserves the start counters,
+//! but not the levels that builds support.
+//!
+//! `level` lists the levels, and `command_level` gives the one that a command needs. `controller` proposes the next
+//! level, and `peers` refuses connections from builds that are too old.
 
 use super::command::{Command, CommandResult, Refusal};
 use super::level::{AboveLevel, FeatureLevel};
@@ -19,8 +20,7 @@ use logd_proto::collect::CollectBTree;
 use logd_replication::raft::DiskId;
 use std::collections::BTreeMap;
 
-/// What connected brokers say of themselves: for each disk its start, and what its build
-/// understands.
+/// The start counter and the highest supported feature level that each connected broker reports, by disk.
 pub type SupportedLevels = BTreeMap<DiskId, (u64, FeatureLevel)>;
 
 /// The level at which operators hold the cluster; 0 for none. `effective` is `node.feature_level_max` with the stored
@@ -42,8 +42,7 @@ impl ClusterState {
         older.map(|b| (b.id, b.features)).collect_btree()
     }
 
-    /// Whether a command may be written now. The leader asks this, as its state is as new as the
-    /// log.
+    /// Whether a command may be written now. The leader checks this, because its state is as new as the log.
     ///
     /// # Errors
     /// If some broker's build would not understand it.
@@ -69,15 +68,15 @@ impl ClusterState {
         }
     }
 
-    /// Why a command is not sent to the leader at all: the leader's build does not know it.
+    /// The reason not to send a command to the leader at all, if the leader's build cannot decode it.
     pub fn unreadable_at(&self, leader: DiskId, command: &Command) -> Option<AboveLevel> {
         let why = self.admits(command).err()?;
         let leader = self.node_of(leader)?;
         why.older.contains_key(&leader).then_some(why)
     }
 
-    /// The command that raises the level as far as all registered brokers, here or away, understand it, but at least
-    /// to the baseline and at most to `limit`.
+    /// The command that raises the level as far as all registered brokers support it, whether they are up or down, but
+    /// at least to the baseline and at most to `limit`.
     pub fn next_level(&self, limit: FeatureLevel, supported: &SupportedLevels) -> Option<Command> {
         let understood = self
             .brokers
@@ -120,7 +119,7 @@ impl ClusterState {
         if level >= FeatureLevel::FORGOTTEN_PRODUCERS && self.producer_id_floor.is_none() {
             begin_tracking_producers(self);
         }
-        // From now on every state says this, even if an older build passed it on.
+        // This makes all copies of the state agree again, even one that came through an older build.
         for broker in self.brokers.values_mut() {
             broker.features = broker.features.max(level);
         }
@@ -262,7 +261,7 @@ mod tests {
 
     #[test]
     fn connected_brokers_supply_the_levels_that_an_older_builds_state_lacks() {
-        // It has kept the starts, and not what the builds understand.
+        // That state has kept the start counters, but not the levels that the builds support.
         let mut incomplete = cluster(&[OLD, NEW]);
         let mut complete = cluster(&[NEW, NEW]);
         assert_eq!(raised(&incomplete, &[]), None);

@@ -1,4 +1,4 @@
-//! Everything that a cluster stores, and whether a backup and a mirror carry it. Commands name what they leave behind.
+//! Everything that a cluster stores, and whether a backup and a mirror copy it. Operators are shown what they leave behind.
 
 use super::state::ClusterState;
 use logd_base::config::replication::{

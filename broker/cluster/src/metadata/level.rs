@@ -23,18 +23,18 @@
 //!
 //! Brokers serve only from level 18, the baseline. The lower levels remain in stored logs and backups.
 //!
-//! Not here: what needs which level, and when it rises (`features`).
+//! `command_level` gives the level that a command needs, and `features` decides when the level rises.
 
 use logd_replication::peers::BASELINE_LEVEL;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Of a build, the highest level it understands; of a cluster, the one in use.
+/// For a build, the highest level that it supports. For a cluster, the level in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FeatureLevel(u32);
 
-/// What this build understands: the last line of the table above.
+/// The highest level that this build supports, which is the last row of the table above.
 pub const BUILD: FeatureLevel = FeatureLevel(18);
 
 impl FeatureLevel {
@@ -78,12 +78,12 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// A command that some broker would not understand; it was not written.
+/// A command was not written, because some broker would not understand it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AboveLevel {
     pub needed: FeatureLevel,
     pub level: FeatureLevel,
-    /// The brokers that hold it back, with what their builds understand.
+    /// The brokers that hold the level back, with the levels that their builds support.
     pub older: BTreeMap<i32, FeatureLevel>,
 }
 

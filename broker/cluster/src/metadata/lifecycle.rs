@@ -1,8 +1,7 @@
-//! A broker's duty: it serves, is drained, or leaves for good. Pure, part of the state.
+//! A broker's lifecycle state: active, draining or leaving. Pure, part of the state.
 //!
-//! Promise: a broker is forgotten only when it was told to leave and no partition should be on it.
-//! Its number is never given again, and its disk is never accepted again with its old data.
-//! Not here: moving what it holds (`controller`, `rebalance`).
+//! A broker is unregistered only when it is leaving and no partition is assigned to it. Its ID is never reused, and its
+//! disk is never accepted again with its old data. `placement_controller` moves its replicas away.
 
 use super::command::{CommandResult, LifecycleState, Refusal};
 use super::state::ClusterState;
@@ -20,7 +19,7 @@ impl ClusterState {
             && !self.is_witness(node)
     }
 
-    /// How many partitions should be on a broker, or were on it before a move that is not over.
+    /// The number of partitions that are assigned to a broker, plus those that were before a reassignment in progress.
     pub fn partitions_on(&self, node: i32) -> usize {
         let on = |replicas: &&Vec<i32>| replicas.contains(&node);
         let each = self.topics.values().map(|topic| {
@@ -56,7 +55,7 @@ impl ClusterState {
         if self.settings.each.contains_key(&node) {
             Arc::make_mut(&mut self.settings).each.remove(&node);
         }
-        // What it still has of deleted topics goes with its disk.
+        // Its remaining replicas of deleted topics go with its disk.
         for (id, mut left) in std::mem::take(&mut self.tombstones) {
             left.remove(&node);
             if !left.is_empty() {

@@ -1,8 +1,7 @@
-//! The metadata group's state machine: commands in JSON, one per entry, and the state that they
-//! lead to.
+//! The metadata group's state machine. Each log entry is one command in JSON.
 //!
-//! Invariant: it stops where the cluster's feature level rises above what this build understands.
-//! It would misread what follows.
+//! The state machine stops where the cluster's feature level rises above what this build supports, because it would
+//! misread the later entries.
 
 use super::command::{Command, CommandResult};
 use super::level::FeatureLevel;
@@ -27,7 +26,7 @@ pub const METADATA_LOG: LogKey = LogKey {
 /// Commands between two snapshots: a restart replays at most this many, whatever the cluster's age.
 const SNAPSHOT_EVERY: u64 = 10_000;
 
-/// Everybody's view of the cluster on this broker.
+/// The latest state, which all tasks of this broker read.
 pub type View = watch::Receiver<Arc<ClusterState>>;
 
 /// Writes the view, which never goes back to an earlier entry.
@@ -98,8 +97,8 @@ impl Metadata {
         self.publisher.publish(self.state.clone());
     }
 
-    /// Stops at a level that this build does not understand, and shows that level. The stored state
-    /// stays as it was, and a newer build can go on from there.
+    /// Fails at a level that this build does not support, and publishes that level in the view. The stored state stays
+    /// as it was, so a newer build can continue from it.
     fn check(&self, level: FeatureLevel) -> io::Result<()> {
         let build = self.publisher.build;
         if level <= build {
@@ -119,7 +118,7 @@ impl Metadata {
     }
 }
 
-/// The cluster's feature level is higher than a build understands.
+/// The cluster's feature level is higher than this build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this build understands feature level {build}, the cluster is at level {level}: a downgrade is not possible; \
@@ -130,7 +129,7 @@ pub struct UnsupportedLevel {
     pub level: FeatureLevel,
 }
 
-/// The part of a captured state that says whether the rest can be read.
+/// The part of a snapshot that determines whether the rest can be read.
 #[derive(Deserialize)]
 struct StoredLevel {
     #[serde(default)]
@@ -167,8 +166,8 @@ impl StateMachine for Metadata {
             index: entry.index,
         };
         match is_recovery {
-            // Older entries name voters that have forgotten what they had. From this snapshot on
-            // nobody is sent them (`controller`).
+            // Older entries name voters that have since discarded their logs. After this snapshot, no replica is sent
+            // those entries (`controller`).
             true => self.snapshot = Some((id, self.capture())),
             false => self.maybe_snapshot(id),
         }
@@ -185,7 +184,8 @@ impl StateMachine for Metadata {
         match self.state.encode() {
             Ok(bytes) => Bytes::from(bytes),
             Err(why) => {
-                // Strings and numbers encode; if they ever do not, restoring must fail loudly, not start empty.
+                // Strings and numbers always encode. If that ever fails, restoring must fail too, and not start with an
+                // empty state.
                 error!(%why, "the cluster's state does not encode");
                 Bytes::from_static(b"unencodable")
             }
@@ -265,7 +265,7 @@ mod tests {
         })
     }
 
-    /// A broker of a later build registers, and is alone in raising the level.
+    /// A broker with a later build registers, and raises the level as the only member.
     fn raise_above_build(metadata: &mut Metadata) -> io::Result<Bytes> {
         let features = FeatureLevel::new(NEXT);
         let info = BrokerInfo {
@@ -287,7 +287,7 @@ mod tests {
             why.contains(&numbers) && why.contains("newer binary"),
             "{why}"
         );
-        // The level is also shown for those who do not see the error.
+        // The view shows the level too, for tasks that do not see the error.
         assert_eq!(view.borrow().features, FeatureLevel::new(NEXT));
     }
 

@@ -1,7 +1,7 @@
-//! The metadata: what is written into its log, and what that comes to. Every broker has the same.
+//! The commands of the metadata log, and the state that they produce, which is the same on every broker.
 //!
-//! All of it but [`machine`] is pure: the state is a function of the commands.
-//! Not here: who asks for a change (`admin`), and what brokers do about it.
+//! Everything but [`machine`] is pure: the state is a function of the commands. `admin` turns requests into commands,
+//! and the other modules of this crate act on the state.
 
 pub(super) mod access;
 pub(super) mod add_partitions;

@@ -19,7 +19,7 @@ use super::command::LifecycleState;
 use super::headroom::Headroom;
 use super::state::{ClusterState, Topic};
 
-/// Three replicas survive the loss of one; two would stop at it.
+/// Three replicas survive the loss of one, whereas two would become unavailable.
 pub(crate) const DEFAULT_REPLICATION: usize = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

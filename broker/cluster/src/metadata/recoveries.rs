@@ -4,17 +4,14 @@ use super::command::{CommandResult, ForcedRecovery, Refusal};
 use super::state::{ClusterState, Topic};
 use std::sync::Arc;
 
-/// How many generations of a partition there are for each generation of the metadata. Nobody
-/// recovers a partition that often.
+/// The number of partition generations that each generation of the metadata reserves. No partition is recovered that often.
 pub(crate) const GENERATION_GAP: u32 = 1 << 16;
 
-/// Producer ids that are skipped when metadata is recovered: more than the lost part of it can have
-/// given out.
+/// The producer IDs that a metadata recovery skips, which are more than the lost entries can have allocated.
 pub(crate) const PRODUCER_ID_GAP: i64 = 1 << 40;
 
-/// How far the survivor's term is above every known term. What is left of the earlier generation
-/// may hold some elections before it learns of the recovery, and clients remember the epochs they
-/// saw.
+/// How far the survivor's term is above every known term. Replicas of the earlier generation may hold some elections
+/// before they learn of the recovery, and clients remember the epochs that they have seen.
 pub(crate) const TERM_GAP: u64 = 1_000;
 
 impl Topic {
@@ -24,24 +21,23 @@ impl Topic {
         forced.map_or(0, |r| r.generation % GENERATION_GAP)
     }
 
-    /// The generation of a partition: each forced recovery raises it. Generations that lost
-    /// metadata may have decided on are never given again.
+    /// A partition's generation, which each forced recovery raises. Generations that lost metadata may have assigned
+    /// are never reused.
     pub fn generation(&self, index: i32) -> u32 {
         self.recoveries.get(&index).map_or(0, |r| r.generation)
     }
 }
 
 impl ClusterState {
-    /// The generation of a partition that would begin if it was recovered by force now.
+    /// The generation that a forced recovery of a partition would begin now.
     pub fn next_generation(&self, topic: &Topic, index: i32) -> u32 {
         let known = self.generation.saturating_mul(GENERATION_GAP);
         topic.generation(index).max(known).saturating_add(1)
     }
 }
 
-/// Decisions beyond this entry are lost, and new ones must not contradict them. So ids that may
-/// have been given are not given again, and no partition is founded again that may have moved
-/// away from here.
+/// The commands that followed the survivor's log are lost, and new ones must not contradict them. So IDs that may have
+/// been allocated are not reused, and no partition is bootstrapped again, because it may have been reassigned.
 pub(super) fn metadata_recovered(state: &mut ClusterState, generation: u32) -> CommandResult {
     state.generation = state.generation.max(generation);
     state.next_producer_id += PRODUCER_ID_GAP;
@@ -73,7 +69,7 @@ pub(super) fn recover(state: &mut ClusterState, forced: ForcedRecovery) -> Comma
     let Some(slot) = slot.and_then(|i| topic.partitions.get_mut(i)) else {
         return CommandResult::Refused(Refusal::UnknownTopic);
     };
-    // If the move is cancelled, only the survivor is left: no other replica has anything.
+    // If the reassignment is cancelled, only the survivor remains, because no other replica has any data.
     let alone = vec![forced.target[0]];
     if forced.target == alone {
         topic.moves.remove(&index);

@@ -1,9 +1,8 @@
-//! Registers a broker, and gives its disk a node id. Pure, part of the state.
+//! Registers a broker, and assigns a node ID to its disk. Pure, part of the state.
 //!
-//! Promise: a disk keeps its node id. Refused are an older copy of a disk, the disk of a
-//! decommissioned broker, a build that does not understand the cluster's feature level, and a
-//! witness in the place of a broker with partitions.
-//! Not here: who sends the registration (`start`), and who passes it on (`peer_requests`).
+//! A disk keeps its node ID. A registration is refused for an older copy of a disk, for the disk of a decommissioned
+//! broker, for a build that does not support the cluster's feature level, and for a witness in the place of a broker
+//! with partitions. `start` sends the registration, and `peer_requests` forwards it.
 
 use super::command::{BrokerInfo, CommandResult, Refusal, UNASSIGNED};
 use super::state::ClusterState;
@@ -16,8 +15,8 @@ impl ClusterState {
         same_disk.or_else(|| self.brokers.values().find(same_place))
     }
 
-    /// A disk keeps the node id it was given. A new disk at the address of a known broker replaces that
-    /// broker's, and takes its id; any other gets the next one.
+    /// A disk keeps its node ID. A new disk at the address of a known broker replaces that broker's disk, and takes its
+    /// ID. Any other disk gets the next ID.
     pub(super) fn register(&mut self, info: BrokerInfo, witness: bool) -> CommandResult {
         if self.removed.contains(&info.replica) {
             return CommandResult::Refused(Refusal::Removed);

@@ -1,9 +1,8 @@
-//! The metadata group's state: brokers, topics, tombstones, producer-id blocks. Pure.
+//! The metadata group's state: brokers, topics, tombstones and blocks of producer IDs. Pure.
 //!
-//! Promise: the state is a function of the committed commands alone. So it is the same on every
-//! broker, and each answers Metadata from its own. A command that cannot be carried out changes
-//! nothing and says why.
-//! Not here: who proposes (`metadata_client`), where replicas go (`placement`), what runs on this broker (`reconcile`).
+//! The state is a function of the committed commands alone. So it is the same on every broker, and each one answers
+//! Metadata requests from its own copy. A command that cannot be applied changes nothing, and returns the reason.
+//! `metadata_client` proposes commands, `placement` assigns replicas, and `reconcile` opens those of this broker.
 
 use super::command::{
     BrokerInfo, CommandResult, LifecycleState, Refusal, TopicId, TopicRecord, UNASSIGNED, is_zero,
@@ -38,21 +37,21 @@ pub type GroupSettings = OrdMap<String, BTreeMap<String, String>>;
 pub struct ClusterState {
     pub cluster: Option<String>,
     pub brokers: BTreeMap<i32, BrokerInfo>,
-    /// The duties of brokers that are not active.
+    /// The lifecycle states of the brokers that are not active.
     pub lifecycles: BTreeMap<i32, LifecycleState>,
     /// The brokers that vote on the metadata and hold no partitions.
     pub witnesses: BTreeSet<i32>,
-    /// The names in brokers' certificates by which they are known.
+    /// The certificate name that each broker is bound to.
     pub certificates: BTreeMap<i32, String>,
     /// Disks of brokers that were decommissioned.
     pub removed: BTreeSet<u64>,
     pub topics: TopicMap,
-    /// Settings of brokers that were changed while they ran.
+    /// The brokers' dynamic configuration.
     pub settings: Arc<ConfigOverrides>,
     /// Settings of groups.
     pub groups: Arc<GroupSettings>,
     pub acls: Arc<Rules>,
-    /// Who can log in with a password.
+    /// The users that can log in with a password.
     pub users: Arc<Users>,
     pub quotas: Arc<Quotas>,
     pub failovers: Arc<Failovers>,
@@ -88,7 +87,7 @@ struct StoredState {
     brokers: Vec<BrokerInfo>,
     topics: Vec<TopicRecord>,
     tombstones: Vec<TopicId>,
-    /// For each tombstone, the brokers that still have something.
+    /// For each tombstone, the brokers that may still have replicas.
     #[serde(default)]
     unreaped: Vec<BTreeSet<i32>>,
     next_producer_id: i64,
@@ -135,12 +134,11 @@ struct StoredState {
 }
 
 impl Topic {
-    /// The disks that a partition's group begins with; none if the group is known to exist.
+    /// The initial voters of a partition's Raft group. The set is empty if the group is known to exist.
     pub fn initial_voters(&self, state: &ClusterState, index: i32) -> BTreeSet<u64> {
         let replicas = self.target(index).filter(|_| !self.moved.contains(&index));
         let disk = |node: &i32| {
-            // Topics of brokers that were alone do not record it: then it is the disk that the
-            // broker has now.
+            // Topics of early single-broker clusters record no disks. The broker's current disk counts then.
             let recorded = self.initial_disk(index, *node);
             recorded.or_else(|| Some(state.brokers.get(node)?.replica))
         };
@@ -151,7 +149,7 @@ impl Topic {
             .collect_btree()
     }
 
-    /// The disk that founds a partition's group: the preferred leader's.
+    /// The disk that bootstraps a partition's Raft group, which is the preferred leader's.
     pub fn bootstrap_disk(&self, state: &ClusterState, index: i32) -> Option<u64> {
         let replicas = self.target(index).filter(|_| !self.moved.contains(&index));
         let first = replicas?.first()?;
@@ -230,7 +228,7 @@ impl ClusterState {
     }
 
     pub(super) fn create(&mut self, record: TopicRecord) -> CommandResult {
-        // It was proposed again because the first answer was lost.
+        // The command was proposed again because the first response was lost.
         if self.topics.contains_key(&record.id.0) {
             return CommandResult::Done;
         }

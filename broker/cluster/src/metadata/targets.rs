@@ -1,8 +1,8 @@
-//! Which brokers should hold a partition: asked for, cancelled, reached. Pure, part of the state.
+//! Starts, cancels and completes reassignments of partitions. Pure, part of the state.
 //!
-//! Promise: the replicas that a partition had before a move are remembered until the move is over, so it
-//! can be cancelled and shown; a partition whose replicas were ever changed is never founded again.
-//! Not here: who is a member of a group (its own log says so), and how it gets there (moves).
+//! A partition's original replicas are kept until its reassignment completes, so that it can be listed and cancelled. A
+//! partition that was ever reassigned is never bootstrapped again. The current members of its group are in the group's
+//! own log, and `reassignment::moves` decides how they change.
 
 use super::command::{CommandResult, LifecycleState, Move, MoveRefusal, Refusal, TopicId};
 use super::state::{ClusterState, Topic};
@@ -10,10 +10,10 @@ use logd_proto::collect::CollectBTree;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A move that is under way, as Kafka shows it (KIP-455).
+/// A reassignment in progress, as Kafka lists it (KIP-455).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reassignment {
-    /// The target replicas, then those that still leave.
+    /// The target replicas, followed by those that are being removed.
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
@@ -29,7 +29,7 @@ impl Topic {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// The move of a partition, if there is one.
+    /// A partition's reassignment, if one is in progress.
     pub fn reassignment(&self, index: i32) -> Option<Reassignment> {
         let (target, before) = (self.target(index)?, self.moves.get(&index)?);
         let difference = |these: &[i32], those: &[i32]| -> Vec<i32> {
@@ -44,8 +44,7 @@ impl Topic {
         })
     }
 
-    /// A partition's replicas as clients are told: those it should have, and those that still
-    /// leave.
+    /// A partition's replicas as clients see them: the target replicas, and those that are being removed.
     pub fn replicas(&self, index: i32) -> Vec<i32> {
         let ongoing = self.reassignment(index).map(|m| m.replicas);
         ongoing
@@ -60,7 +59,7 @@ impl Move {
         state.topics.get(&self.topic.0)?.target(self.partition)
     }
 
-    /// The brokers that this move adds to those.
+    /// The brokers that this move adds to the current target.
     pub(crate) fn added_brokers(&self, state: &ClusterState) -> Vec<i32> {
         let (mut added, current) = (
             self.target.clone().unwrap_or_default(),
@@ -72,7 +71,7 @@ impl Move {
 }
 
 impl ClusterState {
-    /// Everything that moves: topic, partition.
+    /// The topic and index of each partition that is being reassigned.
     pub fn reassignments(&self) -> impl Iterator<Item = (&Arc<Topic>, i32)> {
         let topics = self.topics.values();
         topics.flat_map(|t| t.moves.keys().map(move |index| (t, *index)))
@@ -112,7 +111,7 @@ impl ClusterState {
             return Err(MoveRefusal::UnknownPartition);
         };
         if target.len() != now.len() && !cancelled {
-            // From now on this is the wanted number of replicas.
+            // From now on, this is the topic's chosen replication factor.
             topic.replication = i16::try_from(target.len()).ok();
         }
         if cancelled {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 pub type TopicMap = OrdMap<Uuid, Arc<Topic>>;
 
-/// Deleted topics, with the brokers on whose disks replicas may still lie.
+/// Deleted topics, with the brokers that may still have replicas of them.
 pub type Tombstones = OrdMap<Uuid, BTreeSet<i32>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,21 +22,21 @@ pub struct Topic {
     pub internal: bool,
     /// Node ids per partition, the preferred leader first.
     pub partitions: Vec<Vec<i32>>,
-    /// How many replicas were asked for when there was a choice; absent: the usual number.
+    /// The replication factor that was chosen, if there was a choice. `None` means the default.
     pub replication: Option<i16>,
-    /// The disks that those brokers had when the topic was created: they found its groups. A disk that
-    /// comes later, also under an old node id, is taken in by a group's leader.
+    /// The disks that those brokers had when the topic was created. They bootstrap its Raft groups. A later disk, even
+    /// under an old node ID, is added by a group's leader.
     pub disks: BTreeMap<i32, u64>,
-    /// Partitions that are being moved, with the replicas they had before.
+    /// The partitions that are being reassigned, with their original replicas.
     pub moves: BTreeMap<i32, Vec<i32>>,
-    /// Partitions whose replicas have ever been changed. Their groups exist, so no disk founds them
-    /// again, even if it has forgotten everything.
+    /// The partitions whose replicas have ever changed. Their groups exist, so no disk bootstraps them again, even if
+    /// it has lost all its data.
     pub moved: BTreeSet<i32>,
     /// Partitions whose brokers an operator chose. No automatic repair changes them.
     pub manually_placed: BTreeSet<i32>,
-    /// As `disks`, for the partitions from this number on, which were added later.
+    /// As `disks`, for partitions that were added later. The key is the first partition of each addition.
     pub added_disks: BTreeMap<i32, BTreeMap<i32, u64>>,
-    /// Partitions that were recovered by force, and the last time of each.
+    /// The partitions that were recovered by force, with the last recovery of each.
     pub recoveries: BTreeMap<i32, Recovery>,
     /// Its leader epochs are above those of topics that were deleted before. Clients that knew one of the same name would
     /// ignore a leader with an older epoch.

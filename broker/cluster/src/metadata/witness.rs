@@ -1,7 +1,7 @@
-//! Witnesses: brokers that vote on the metadata and hold no partitions. Pure, part of the state.
+//! Witnesses are brokers that vote on the metadata and hold no partitions. Pure, part of the state.
 //!
-//! Invariant: no partition is assigned to a witness. The role is set by the command that registers
-//! the broker, and every command that assigns replicas checks it when it is applied.
+//! No partition is ever assigned to a witness. The command that registers a broker sets its role, and every command
+//! that assigns replicas checks the role when it is applied.
 
 use super::command::{BrokerInfo, Command, Refusal};
 use super::state::ClusterState;

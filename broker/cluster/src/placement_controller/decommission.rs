@@ -105,7 +105,7 @@ impl Decommissioner {
         Ok(blocked)
     }
 
-    /// Whether a disk votes on metadata, or is a member of any partition as far as leaders have said.
+    /// Whether a disk votes on the metadata, or is a member of any partition according to the leaders' claims.
     fn is_member_anywhere(&self, state: &ClusterState, disk: u64) -> bool {
         let partitions = state.topics.values().flat_map(|topic| {
             let indexes = 0..topic.partitions.len() as i32;

@@ -1,4 +1,4 @@
-//! Replicas move from broker to broker: what is to move, and one safe step after the other until it is there.
+//! Plans which replicas move between brokers, and the safe steps by which each Raft group reaches its target.
 
 pub(super) mod copies;
 pub(super) mod moves;

@@ -1,11 +1,9 @@
-//! Which partitions should move so that each has all its replicas, and brokers have equal shares.
-//! Pure.
+//! Plans the reassignments that give each partition all its replicas, and each broker an equal share. Pure.
 //!
-//! Promise: no partition gets fewer replicas on live brokers than before, or in fewer racks. After
-//! a plan is carried out, the next one is empty, unless disk space held it back.
-//! A plan adds replicas where a topic has too few, moves those apart that share a rack needlessly,
-//! and spreads replicas, leaders and successors evenly (`placement`).
-//! Not here: carrying it out (`replica_controller`), one after the other.
+//! A plan adds replicas where a topic has too few, separates those that share a rack needlessly, and spreads replicas,
+//! leaders and successors evenly (`placement`). No partition ends with fewer replicas on live brokers, or in fewer
+//! racks. After a plan is carried out, the next one is empty, unless disk space held it back. `replica_controller`
+//! carries out the moves.
 
 use super::plan::{PlanInput, ReassignmentPlan};
 use crate::metadata::command::{Command, Move};
@@ -25,7 +23,7 @@ pub struct RebalancePlan {
     pub refused: Vec<(Move, PlacementObstacle)>,
 }
 
-/// Plans a rebalance by count. `default_replication` is for topics for which nobody asked for a number; 0 for the usual one.
+/// Plans a rebalance by count. `default_replication` applies to topics without a chosen factor, and 0 means the built-in default.
 pub fn plan_rebalance(input: &PlanInput, default_replication: i16) -> RebalancePlan {
     let plan = |state: &ClusterState, space| {
         level(
@@ -187,9 +185,9 @@ pub fn spread_successors(state: &ClusterState, moves: Vec<Move>) -> Vec<Move> {
     layout.into_moves()
 }
 
-/// The brokers that should have a partition that was recovered from one replica: the survivor, the
-/// partition's other brokers that are alive, and as many others as are wanted. Unlike in a plan,
-/// two replicas are better than one here: the partition has just lost data.
+/// The brokers that should hold a partition that was recovered from one replica: the survivor, the partition's other
+/// live brokers, and further ones up to the desired factor. Unlike in a plan, two replicas are better than one here,
+/// because the partition has just lost data.
 pub fn refill(
     state: &ClusterState,
     topic: &Topic,
@@ -207,7 +205,7 @@ pub fn refill(
     layout.replicas(list).to_vec()
 }
 
-/// How many replicas are wanted, whether or not there are enough brokers.
+/// A topic's desired replication factor, whether or not there are enough brokers.
 fn desired_factor(topic: &Topic, default: i16) -> usize {
     let fallback = match usize::try_from(default) {
         Ok(configured) if configured > 0 => configured,
@@ -217,10 +215,10 @@ fn desired_factor(topic: &Topic, default: i16) -> usize {
     factor.unwrap_or(fallback)
 }
 
-/// How many replicas a topic's partitions should have; 0 if there are too few brokers for that.
+/// A topic's desired replication factor, or 0 if there are too few brokers for it.
 fn feasible_factor(topic: &Topic, default: i16, brokers: usize) -> usize {
     let factor = desired_factor(topic, default);
-    // Two replicas where three are wanted are no better than one: either's loss stops both.
+    // Two replicas instead of three are no better than one, because the loss of either stops both.
     if factor <= brokers { factor } else { 0 }
 }
 

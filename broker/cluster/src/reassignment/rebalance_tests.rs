@@ -1,4 +1,4 @@
-//! The planner under random clusters, and the cases that have names.
+//! The planner on random clusters and on named cases.
 
 use super::*;
 use crate::metadata::command::{BrokerInfo, Command, LifecycleState, Move, TopicRecord};

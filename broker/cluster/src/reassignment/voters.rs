@@ -1,14 +1,14 @@
-//! The next step from the members a group has to those it should have. Pure.
+//! The next step from a Raft group's current members to its target members. Pure.
 //!
-//! Promise: one step at a time, none while a change is under way; a replica votes only after it has
-//! caught up, and one that leaves goes only together with the one that replaces it.
-//! Not here: who should be a member (`placement`, the brokers that have joined).
+//! A group takes one step at a time, and none during a membership change. A replica votes only after it has caught up,
+//! and a voter is removed only in the change that promotes its replacement. `placement` chooses a partition's target,
+//! and the registered brokers are the metadata group's.
 
 use logd_proto::collect::CollectBTree;
 use logd_replication::raft::{DiskId, Members};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Voters of the metadata group at most: more of them make every change slower, not safer.
+/// The most voters of the metadata group. More would make every change slower, and no safer.
 pub const METADATA_VOTERS_MAX: usize = 5;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,9 +53,9 @@ pub fn leave_joint(now: &Members, me: DiskId) -> Option<Step> {
     voters.cloned().map(Step::SetVoters)
 }
 
-/// What the leader `me` of a partition's group should do next so that `target` are its members. If
-/// `me` is to leave, the first of `target` that can lead takes over. Nothing is begun with a disk
-/// that is away: until it is back, only lost voters are replaced. Without a live majority no step could commit.
+/// The next step that the leader `me` of a partition's group takes to make `target` its members. If `me` is to be
+/// removed, the first of `target` that can lead takes over. No step begins with a disk that is down: until it is back,
+/// only lost voters are replaced. Without a live majority, no step could commit.
 pub fn partition_step(
     now: &Members,
     target: &[DiskId],
@@ -153,7 +153,7 @@ pub fn restore_targets(
 }
 
 /// The members that a partition without a reassignment should have for now. A cancelled reassignment can leave it with other
-/// and fewer voters than its assigned replicas. While one of those is away, the live ones vote beside the current voters.
+/// and fewer voters than its assigned replicas. While one of those is down, the live ones vote beside the current voters.
 pub fn interim_targets(
     now: &Members,
     target: Vec<DiskId>,
@@ -186,14 +186,14 @@ pub fn is_majority(voters: &BTreeSet<DiskId>, passes: impl Fn(&DiskId) -> bool) 
     2 * voters.iter().filter(|voter| passes(voter)).count() > voters.len()
 }
 
-/// How many of so many brokers should vote on metadata.
+/// The number of metadata voters in a cluster of this size.
 fn metadata_seats(brokers: usize) -> usize {
     let most = brokers.min(METADATA_VOTERS_MAX);
     most - usize::from(most.is_multiple_of(2) && most > 0)
 }
 
-/// How many brokers should vote on metadata and do not yet. Until it is 0, the group survives fewer
-/// failures than it is built for. A voter whose disk no broker has any more does not count.
+/// How many more brokers should vote on the metadata. Until it is 0, the group survives fewer failures than intended. A
+/// voter whose disk belongs to no broker any more does not count.
 pub fn missing_metadata_voters(now: &Members, brokers: &BTreeSet<DiskId>) -> usize {
     let present = now.voters.intersection(brokers).count();
     let missing = metadata_seats(brokers.len()).saturating_sub(present);
@@ -201,10 +201,9 @@ pub fn missing_metadata_voters(now: &Members, brokers: &BTreeSet<DiskId>) -> usi
     missing.max(usize::from(now.changing))
 }
 
-/// Which of the brokers' disks should vote on metadata: an odd number, those that do already first.
-/// As long as that number is not ready everything stays: two voters are worse than one, as either's
-/// death stops both. Witnesses exist to vote, so they displace other voters, up to a minority of
-/// the seats.
+/// The disks that should vote on the metadata: an odd number, with the current voters first. Until that many are ready,
+/// the voters do not change, because two voters are worse than one: the loss of either stops both. Witnesses exist to
+/// vote, so they displace other voters, up to a minority of the seats.
 pub fn metadata_voters(
     now: &Members,
     brokers: &BTreeSet<DiskId>,
@@ -395,7 +394,7 @@ mod tests {
             step(&now, &[4, 3, 2], &[3]),
             Some(Step::TransferLeadership(vec![2]))
         );
-        // The one that took over goes on.
+        // The new leader continues the change.
         assert_eq!(
             partition_step(&now, &[4, 3, 2], 3, |_| true),
             Some(Step::SetVoters(set(&[2, 3, 4])))

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::debug;
 
-/// Groups in one message.
+/// The most groups in one message.
 const GROUPS_MAX: usize = 4_096;
 
-/// How long a peer may take to look.
+/// How long a peer may take to compare its logs.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Exchanges the log positions for the stale-disk check.
@@ -32,7 +32,7 @@ pub struct AcknowledgedPositions {
 }
 
 impl AcknowledgedPositions {
-    /// Tells every peer that (re)connects what it has acknowledged of what this broker leads.
+    /// Reports to each peer that connects how far it has acknowledged the logs that this broker leads.
     pub(crate) async fn report_to_peers(self: Arc<Self>) {
         let mut peer_states = self.detector.subscribe();
         let mut reported: BTreeMap<DiskId, u64> = BTreeMap::new();
@@ -54,7 +54,7 @@ impl AcknowledgedPositions {
 
     async fn report_to(self: Arc<Self>, disk: DiskId) {
         let groups = self.acknowledged_by(disk);
-        // A message without groups is sent too: it says that there is nothing more.
+        // A message without groups is sent too, because it marks the report as complete.
         let mut rest = &groups[..];
         loop {
             let (part, left) = rest.split_at(rest.len().min(GROUPS_MAX));

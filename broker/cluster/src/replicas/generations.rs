@@ -1,25 +1,23 @@
-//! What a disk does with its replica of a partition that was recovered by force: it keeps it, or
-//! throws it away.
+//! Decides whether a disk keeps or discards its replica of a partition that was recovered by force (`forced_recovery::rules`).
 //!
-//! Promise: a replica is never opened again once the metadata, or a leader, names a later
-//! generation. Only the survivor's replica is brought into the new generation, by making it the
-//! group's only voter. Any other counts as a wiped disk, and goes to the trash when the new
-//! generation has a leader. Until then it is kept and serves nothing: the survivor may be lost too,
-//! and then it is the next best. A replica of a later generation than the metadata knows goes on in
-//! that one: metadata that was recovered may have forgotten why.
-//! Invariant: a note on the disk says which generation a replica is of, and is written before the
-//! replica is opened in it. A crash at any point finds either the older note, and all is done
-//! again, or the new one.
-//! A broker opens nothing before its metadata is as new as its own start. So a broker that was away
-//! during a recovery hears of it first. One that was running closes its replica here; until then
-//! its messages carry the old generation, and whoever knows the new one ignores them
-//! (`raft::exchange`).
-//! Metadata that was recovered may be older than a partition's last move. If nothing of a replica
-//! lies here, it may have left, and an older build may have thrown it away without a note (`rebuild`).
-//! Such a replica begins when its group has a leader, and votes once it holds the entry that names
-//! the members. Otherwise replicas that have forgotten everything could elect one that was away
-//! during the move, and everything that was acknowledged since would be lost.
-//! Not here: whether to recover, and from what (`forced_recovery::rules`).
+//! A replica is never opened again once the metadata, or a leader, names a later generation. Only the survivor's
+//! replica enters the new generation, as the group's only voter. Any other counts as a wiped disk, and moves to the
+//! trash when the new generation has a leader. Until then it is kept and serves nothing, because it is the next best
+//! copy if the survivor is lost too. A replica of a later generation than the metadata knows continues in that
+//! generation, because recovered metadata may have lost the record of the recovery.
+//!
+//! A marker file records each replica's generation, and is written before the replica is opened in it. After a crash at
+//! any point, there is either the new marker, or the older one, and then all steps are repeated.
+//!
+//! A broker opens nothing before its metadata is as new as its own start. So a broker that was down during a recovery
+//! learns of it first. One that was running closes its replica. Until then its messages carry the old generation, and
+//! replicas that know the new one ignore them (`raft::exchange`).
+//!
+//! Recovered metadata may be older than a partition's last reassignment. If the disk has no log of a replica, the
+//! replica may have been moved away, and an older build may have deleted it without a marker (`rebuild`). Such a
+//! replica is created when its group has a leader, and votes once it holds the membership entry. Otherwise empty
+//! replicas could elect one that was down during the reassignment, and everything that was acknowledged since would be
+//! lost.
 
 use super::markers;
 use super::rebuild;
@@ -39,39 +37,39 @@ use tracing::warn;
 
 const FOLDER: &str = "generations";
 
-/// Two writes, on a disk that may be slow or full: other partitions wait to be opened meanwhile.
+/// A promotion takes two writes, on a disk that may be slow or full. Other partitions wait to be opened meanwhile.
 pub(crate) const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A generation of a partition's group, or the one that the disk has noted for its replica.
+/// A generation of a partition's group, and its first term. This is also the format of the marker file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GenerationStart {
     pub generation: u32,
-    /// A replica may vote from this term of the generation on; 0 if the term was not noted.
+    /// A replica may vote from this term of the generation on. It is 0 if the term was not recorded.
     #[serde(rename = "begins", default)]
     pub first_term: u64,
 }
 
-/// What is to be done with a replica before it is opened.
+/// What happens to a replica before it is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OpenDecision {
     Open(GenerationStart),
-    /// Nothing of it is here: it begins empty in this generation.
+    /// It has no log here, and begins empty in this generation.
     Create(GenerationStart),
-    /// It survives: it becomes the only voter, in this term or a later one.
+    /// It is the survivor, and becomes the only voter, in this term or a later one.
     Promote {
         term: u64,
     },
-    /// It is of an earlier generation, and the new one has no leader yet.
+    /// It belongs to an earlier generation, and the new one has no leader yet.
     Wait,
-    /// It is of an earlier generation, and this one has a leader.
+    /// It belongs to an earlier generation, and this one has a leader.
     Replace(GenerationStart),
 }
 
-/// What the leader of a partition says of its group.
+/// What a leader's claim says about its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LeaderReport {
     start: GenerationStart,
-    /// The index of the committed entry that names the members; none while they are being changed.
+    /// The index of the committed membership entry, or `None` during a membership change.
     pub membership_index: Option<u64>,
 }
 
@@ -82,12 +80,12 @@ pub(super) struct Replica {
     pub disk: DiskId,
     pub recovery: Option<Recovery>,
     pub epochs_after: i32,
-    /// What its leader says, if one is known.
+    /// `None` if no leader is known.
     pub leader: Option<LeaderReport>,
-    /// This broker should have it; otherwise it is only left on the disk.
+    /// The metadata assigns the replica to this broker. Otherwise it only remains on the disk.
     pub is_assigned: bool,
-    /// The metadata was recovered after the group was founded. Even if nothing lies here now, a
-    /// replica may have been here before.
+    /// The metadata was recovered after the group was bootstrapped. The disk may have held a replica before, even if it
+    /// has no log now.
     pub may_have_moved: bool,
 }
 
@@ -113,8 +111,7 @@ impl Replica {
             })
     }
 
-    /// Which entry a replica must hold before it votes, if it may have forgotten everything; none
-    /// until a leader says it.
+    /// The index that a replica must reach before it votes, if it may have lost its log. It is `None` until a leader reports it.
     fn floor(&self, start: GenerationStart) -> Option<u64> {
         let leader = self
             .leader
@@ -132,7 +129,7 @@ fn later(one: GenerationStart, other: GenerationStart) -> GenerationStart {
 
 fn decide(replica: &Replica, stored: GenerationStart, has_log: bool) -> OpenDecision {
     let (recorded, leader) = (replica.in_metadata(), replica.leader.map(|r| r.start));
-    // Metadata that was recovered may know less than the leaders, and less than the notes here.
+    // Recovered metadata may know less than the leaders, and less than the marker files.
     let latest = later(recorded, leader.unwrap_or_default());
     if has_log && stored.generation > latest.generation {
         return match stored.first_term {
@@ -167,10 +164,10 @@ fn decide(replica: &Replica, stored: GenerationStart, has_log: bool) -> OpenDeci
     }
 }
 
-/// The generation of a replica, as its disk has noted it.
+/// A replica's generation according to its marker file.
 ///
 /// # Errors
-/// If there is a note and it cannot be read.
+/// If the marker file exists and cannot be read.
 pub(crate) fn stored_generation(data_dir: &DataDir, key: LogKey) -> io::Result<GenerationStart> {
     let marker = markers::read(data_dir, FOLDER, key)?;
     Ok(marker.unwrap_or_default())
@@ -180,16 +177,15 @@ fn store(data_dir: &DataDir, key: LogKey, start: GenerationStart) -> io::Result<
     markers::write(data_dir, FOLDER, key, &start)
 }
 
-/// Deletes the notes about these topics, which are deleted. Notes about replicas that are elsewhere
-/// now stay, as those may come back.
+/// Removes the marker files of these deleted topics. Those of reassigned replicas stay, because the replicas may return.
 ///
 /// # Errors
-/// If a note stays.
+/// If a marker file cannot be removed.
 pub(super) fn forget_topics(data_dir: &DataDir, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
     markers::forget_topics(data_dir, FOLDER, topics)
 }
 
-/// A log that may be opened.
+/// A log whose replica may be opened.
 pub(super) struct OpenedLog {
     pub log: Log,
     /// The index that it must reach before it votes.
@@ -203,10 +199,10 @@ enum Prepared {
     Nothing,
 }
 
-/// Brings a replica's log into its partition's generation; `None` if it is not to be opened, or not yet.
+/// Opens a replica's log in its partition's generation. Returns `None` if it must not be opened, or not yet.
 ///
 /// # Errors
-/// If the log or its notes cannot be read or written: all of it is tried again.
+/// If the log or its marker files cannot be read or written. All steps are then retried.
 pub(super) async fn open_log(
     data_dir: DataDir,
     disk: Disk,
@@ -231,7 +227,7 @@ pub(super) async fn open_log(
         replica.epochs_after,
         bucket,
     );
-    // What was written by then does no harm: the next try does all of it again.
+    // Whatever was written before a timeout does no harm, because the next attempt repeats all steps.
     let forced = tokio::time::timeout(PROMOTION_TIMEOUT, forced).await;
     let forced = forced
         .map_err(|_| format!("its disk or the bucket took more than {PROMOTION_TIMEOUT:?}"))?;
@@ -242,8 +238,7 @@ pub(super) async fn open_log(
     };
     let bounds = log.bounds();
     run_step_blocking(async move {
-        // Entries that the survivor had lost before are lost for good, so it need not reach its old
-        // floor.
+        // Entries that the survivor had lost earlier are permanently lost, so it need not reach its old floor.
         rebuild::forget(&data_dir, replica.key).map_err(marker_error)?;
         store(&data_dir, replica.key, start).map_err(marker_error)
     })
@@ -297,7 +292,7 @@ async fn prepare(
             store(data_dir, key, start).map_err(marker_error)?;
             return open(start).await;
         }
-        // Nothing that it had or promised in an earlier generation counts in this one.
+        // Neither its entries nor its vote of an earlier generation count in this one.
         rebuild::forget(data_dir, key).map_err(marker_error)?;
         store(data_dir, key, start).map_err(marker_error)?;
         let (log, floor) = rebuild::open(data_dir, disk, key, options).await?;
@@ -313,7 +308,7 @@ async fn prepare(
                 );
             }
             if known.first_term == 0 && start.first_term > 0 {
-                // Metadata that is recovered later may not know it any more.
+                // Metadata that is recovered later may no longer have the term.
                 store(data_dir, key, start).map_err(marker_error)?;
             }
             open(start).await
@@ -322,8 +317,7 @@ async fn prepare(
         OpenDecision::Create(start) => begin(start).await,
         OpenDecision::Promote { term } => {
             let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
-            // If the log was open until now, it must go on where it stood, not at the last
-            // checkpoint.
+            // If the log was open until now, it must continue from its current state, and not from the last checkpoint.
             if replica.recovery.is_none_or(|recovery| !recovery.is_restore) {
                 disk.checkpoint().map_err(|e| e.to_string())?;
             }
@@ -342,8 +336,7 @@ async fn prepare(
     }
 }
 
-/// Whether a replica may be opened of which nothing is here. If it must hold some entry before it
-/// votes, that is noted first.
+/// Whether a replica without a log may be opened. If it must reach some index before it votes, that is recorded first.
 fn may_begin(
     data_dir: &DataDir,
     replica: &Replica,
@@ -434,7 +427,7 @@ mod tests {
             OpenDecision::Create(now)
         );
         assert_eq!(decide(&replica(3, None), 2, true), OpenDecision::Open(now));
-        // Whoever leads knows of a recovery that the metadata does not know of (yet, or any more).
+        // The leader knows of a recovery that the metadata does not have yet, or has lost.
         assert_eq!(
             decide(&replica(3, Some(3)), 2, true),
             OpenDecision::Replace(later)
@@ -470,8 +463,7 @@ mod tests {
             decide(&never(None), 1, false),
             OpenDecision::Create(start(0, 0))
         );
-        // A later recovery counts: generations that recovered metadata gives are above all earlier
-        // ones.
+        // A later recovery counts, because recovered metadata assigns generations above all earlier ones.
         let later = Replica {
             recovery: Some(Recovery {
                 generation: (1 << 16) + 1,
@@ -519,7 +511,7 @@ mod tests {
         };
         assert_eq!((log.bounds().last, floor), (Some(last), 0));
         assert_eq!(log.bounds().end_offset, 10);
-        // A crash before the note was made: all of it once more, and no harm done.
+        // After a crash before the marker was written, all steps are repeated without harm.
         forget_topics(&DataDir::local(dir.path()), &BTreeSet::from([KEY.topic])).unwrap();
         open_log(dir.path(), &disk, replica(1, None)).await.unwrap();
         let last = EntryId {
@@ -553,7 +545,7 @@ mod tests {
         assert!(disk.log(KEY).is_none());
         let (log, _) = open_log(dir.path(), &disk, replica(3, None)).await.unwrap();
         assert_eq!(log.bounds().last, None);
-        // What it writes from now on is of the new generation.
+        // What it writes from now on belongs to the new generation.
         with_entries(&disk).await;
         let (log, _) = open_log(dir.path(), &disk, replica(3, Some(2)))
             .await

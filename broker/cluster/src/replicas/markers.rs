@@ -1,7 +1,6 @@
-//! Small notes about single replicas beside their logs: one JSON file each, in a folder per kind.
+//! Marker files of single replicas: one small JSON file each, in one folder per kind.
 //!
-//! Promise: a note that was written is there after a power loss, whole or as it was before.
-//! Not here: what a note says (`rebuild`, `generations`).
+//! A write is atomic and survives a power loss. `rebuild` and `generations` define the contents.
 
 use crate::data_dir::DataDir;
 use logd_proto::collect::CollectBTree;
@@ -16,14 +15,14 @@ fn to_hex(topic: &[u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(*topic))
 }
 
-/// The path of a replica's note of one kind.
+/// The path of a replica's marker of one kind.
 fn path_of(data_dir: &DataDir, folder: &str, key: LogKey) -> PathBuf {
     let name = format!("{}-{}.json", to_hex(&key.topic), key.partition);
     data_dir.root.join(folder).join(name)
 }
 
 /// # Errors
-/// If there is one and it cannot be read.
+/// If the marker exists and cannot be read.
 pub(super) fn read<T: DeserializeOwned>(
     data_dir: &DataDir,
     folder: &str,
@@ -36,7 +35,7 @@ pub(super) fn read<T: DeserializeOwned>(
 /// Durable on return.
 ///
 /// # Errors
-/// If it cannot be written: then the one before is still there.
+/// If the marker cannot be written. The previous version then stays.
 pub(super) fn write(
     data_dir: &DataDir,
     folder: &str,
@@ -46,7 +45,7 @@ pub(super) fn write(
     let DataDir { fs, root } = data_dir;
     if !fs.exists(&root.join(folder)) {
         fs.create_dir_all(&root.join(folder))?;
-        // The folder's own name is in its parent.
+        // The folder's directory entry must be durable too.
         fs.sync_dir(root)?;
     }
     data_dir.replace(
@@ -55,10 +54,10 @@ pub(super) fn write(
     )
 }
 
-/// True if there was one.
+/// Returns whether the marker existed.
 ///
 /// # Errors
-/// If there is one and it stays.
+/// If it exists and cannot be removed.
 pub(super) fn remove(data_dir: &DataDir, folder: &str, key: LogKey) -> io::Result<bool> {
     match data_dir.fs.remove_file(&path_of(data_dir, folder, key)) {
         Ok(()) => Ok(true),
@@ -75,7 +74,7 @@ pub(super) fn sync(data_dir: &DataDir, folder: &str) -> io::Result<()> {
     }
 }
 
-/// The topics that have notes of a kind.
+/// The topics that have markers of a kind.
 pub(super) fn topics(data_dir: &DataDir, folder: &str) -> io::Result<BTreeSet<[u8; 16]>> {
     let names = match data_dir.fs.read_dir(&data_dir.root.join(folder)) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
@@ -87,10 +86,10 @@ pub(super) fn topics(data_dir: &DataDir, folder: &str) -> io::Result<BTreeSet<[u
     Ok(ids.map(u128::to_be_bytes).collect())
 }
 
-/// Removes every note of a kind about replicas of these topics. Durable on return.
+/// Removes all markers of a kind that belong to these topics. Durable on return.
 ///
 /// # Errors
-/// If one of them stays.
+/// If one of them cannot be removed.
 pub(super) fn forget_topics(
     data_dir: &DataDir,
     folder: &str,

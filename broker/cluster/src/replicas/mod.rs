@@ -1,6 +1,6 @@
-//! The replicas on this broker's disk: opened and closed as the metadata wants it, and healed.
+//! Opens, closes and rebuilds the replicas on this broker's disk, as the metadata requires.
 //!
-//! Not here: who is a member of their groups (`reassignment`).
+//! `reassignment` decides the members of their Raft groups.
 
 pub(super) mod acknowledged;
 mod configure;

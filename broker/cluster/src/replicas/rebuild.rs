@@ -1,15 +1,16 @@
-//! What a disk remembers of replicas whose logs it throws away: damaged ones, which their group's leader writes again,
-//! and those that are elsewhere now, and may be asked to come back.
+//! Keeps the marker files of replicas whose logs are discarded: corrupt ones, which are rebuilt from their leader, and
+//! reassigned ones, which may be assigned here again.
 //!
-//! Promise: such a replica votes for nobody until it holds everything that relied on its copy.
-//! Otherwise the damage of one disk and the absence of one broker together could undo what a
-//! majority had, and replicas that have left could elect an older copy that was away meanwhile. Its
-//! vote survives, so it never votes for two candidates in one term.
-//! Invariant: a note on the disk says how far it must come (its *floor*) before anything is thrown away,
-//! and goes only when the replica is there, or its topic is deleted. A crash at any point finds either the old log and
-//! the note, or the new log and the note.
-//! Not here: finding damage (reads, and the scrubber), and a group with one voter: there is nobody to
-//! write it again, and what can still be read is worth more.
+//! Such a replica does not vote until it holds every entry that relied on its copy. Otherwise the corruption of one
+//! disk and the absence of one broker could together undo what a majority had, and removed replicas could elect an
+//! older copy that was down meanwhile. Its stored vote is preserved, so it never votes for two candidates in one term.
+//!
+//! Before a log is discarded, a marker file records the index that the replica must reach (its *floor*). The marker is
+//! removed only when the replica has reached it, or its topic is deleted. After a crash at any point, the marker
+//! exists, beside either the old log or the new one.
+//!
+//! Reads and the scrubber detect corruption. A group's only voter is never rebuilt, because there is no replica to copy
+//! from, and its readable records are worth more.
 
 use super::markers;
 use crate::data_dir::DataDir;
@@ -22,17 +23,17 @@ use tracing::{info, warn};
 
 const FOLDER: &str = "healing";
 
-/// The lowest floor: 0 stands for none.
+/// The lowest floor, because 0 means that there is none.
 pub(super) const FLOOR_MIN: u64 = 1;
 
-/// What a replica that is written again must not forget.
+/// What a replica must preserve while its log is replaced. This is the format of the marker file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct RebuildMarker {
     /// It votes once it holds this index.
     floor: u64,
-    /// Its vote, as the log kept it.
+    /// Its Raft vote, as the log stored it.
     vote: Option<Vec<u8>>,
-    /// The log is gone, and the vote is in the new one.
+    /// The old log is deleted, and the vote is saved in the new one.
     replaced: bool,
 }
 
@@ -44,13 +45,13 @@ fn write(data_dir: &DataDir, key: LogKey, marker: &RebuildMarker) -> io::Result<
     markers::write(data_dir, FOLDER, key, marker)
 }
 
-/// Notes that a damaged log is to be written again. Durable on return.
+/// Records that a corrupt log is to be rebuilt. Durable on return.
 ///
 /// # Errors
-/// If the note cannot be written: then nothing is thrown away.
+/// If the marker cannot be written. The log is then not discarded.
 pub fn begin(data_dir: &DataDir, log: &Log) -> io::Result<()> {
     let key = log.key();
-    // A log that is damaged again before it is whole must still come as far as it had been.
+    // A log that is corrupted again during its rebuild must still reach its earlier floor.
     let floor = read(data_dir, key)?.map_or(0, |marker| marker.floor);
     let last = log.bounds().last.map_or(0, |id| id.index);
     write(
@@ -64,12 +65,11 @@ pub fn begin(data_dir: &DataDir, log: &Log) -> io::Result<()> {
     )
 }
 
-/// Notes that a replica leaves, because the entry `membership_index` names other members. If it comes back, it
-/// votes once it holds that entry: replicas that lack it may still think that this disk is a voter.
-/// Durable on return.
+/// Records that the membership entry at `membership_index` has removed a replica. If the replica returns, it votes once
+/// it holds that entry, because replicas that lack it may still count this disk as a voter. Durable on return.
 ///
 /// # Errors
-/// If the note cannot be written: then the replica stays.
+/// If the marker cannot be written. The replica then stays.
 pub fn record_removal(data_dir: &DataDir, log: &Log, membership_index: u64) -> io::Result<()> {
     let marker = RebuildMarker {
         floor: membership_index.max(FLOOR_MIN),
@@ -79,19 +79,19 @@ pub fn record_removal(data_dir: &DataDir, log: &Log, membership_index: u64) -> i
     write(data_dir, log.key(), &marker)
 }
 
-/// Whether anything is remembered of a replica.
+/// Whether a replica has a marker file.
 ///
 /// # Errors
-/// If there is a note and it cannot be read.
+/// If the marker exists and cannot be read.
 pub(super) fn has_marker(data_dir: &DataDir, key: LogKey) -> io::Result<bool> {
     Ok(read(data_dir, key)?.is_some())
 }
 
-/// Notes how far a replica must come before it votes, if it lacks entries that it had acknowledged.
+/// Records the index that a replica must reach before it votes, because it lacks entries that it had acknowledged.
 /// Durable on return.
 ///
 /// # Errors
-/// If the note cannot be written.
+/// If the marker cannot be written.
 pub fn set_floor(data_dir: &DataDir, key: LogKey, floor: u64) -> io::Result<()> {
     let known = read(data_dir, key)?;
     let marker = RebuildMarker {
@@ -102,10 +102,10 @@ pub fn set_floor(data_dir: &DataDir, key: LogKey, floor: u64) -> io::Result<()> 
     write(data_dir, key, &marker)
 }
 
-/// The index that `log` must still reach before it votes, or 0. Forgets a floor that it has reached.
+/// The index that `log` must still reach before it votes, or 0. It removes a marker whose floor is reached.
 ///
 /// # Errors
-/// If there is a note and it cannot be read.
+/// If the marker exists and cannot be read.
 pub(crate) fn unreached_floor(data_dir: &DataDir, log: &Log) -> io::Result<u64> {
     let Some(RebuildMarker { floor, .. }) = read(data_dir, log.key())? else {
         return Ok(0);
@@ -117,11 +117,11 @@ pub(crate) fn unreached_floor(data_dir: &DataDir, log: &Log) -> io::Result<u64> 
     Ok(0)
 }
 
-/// Opens a replica's log; one that is to be written again is thrown away first. Says how far it must
-/// come before it votes. Blocks.
+/// Opens a replica's log, and first discards one that is to be rebuilt. Also returns the index that the replica must
+/// reach before it votes. Blocks.
 ///
 /// # Errors
-/// If the log cannot be opened, or the note or the vote cannot be read or written.
+/// If the log cannot be opened, or the marker or the vote cannot be read or written.
 pub async fn open(
     data_dir: &DataDir,
     disk: &Disk,
@@ -162,7 +162,7 @@ async fn save_vote(log: &Log, vote: Bytes) -> Result<(), String> {
     }
 }
 
-/// Forgets a note whose replica is as far as it must be.
+/// Removes the marker of a replica that has reached its floor.
 pub fn end(data_dir: &DataDir, key: LogKey) {
     match markers::remove(data_dir, FOLDER, key) {
         Ok(true) => info!(log = %key, "replica rebuilt"),
@@ -178,18 +178,18 @@ pub(super) fn topics(data_dir: &DataDir) -> io::Result<BTreeSet<[u8; 16]>> {
     markers::topics(data_dir, FOLDER)
 }
 
-/// Forgets all that is noted of these topics, which are deleted.
+/// Removes the markers of these deleted topics.
 ///
 /// # Errors
-/// If a note stays.
+/// If a marker cannot be removed.
 pub(super) fn forget_topics(data_dir: &DataDir, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
     markers::forget_topics(data_dir, FOLDER, topics)
 }
 
-/// Forgets a note of an earlier generation, which could discard the new log. Durable on return.
+/// Removes a marker of an earlier generation, which could discard the new log. Durable on return.
 ///
 /// # Errors
-/// If the note may stay.
+/// If the marker may remain.
 pub fn forget(data_dir: &DataDir, key: LogKey) -> io::Result<()> {
     markers::remove(data_dir, FOLDER, key)?;
     markers::sync(data_dir, FOLDER)

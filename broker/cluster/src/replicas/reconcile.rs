@@ -1,16 +1,13 @@
-//! Compares what should run on this broker with what does: a pure difference, and the loop that
-//! acts on it.
+//! Reconciles this broker's replicas with the metadata: a pure difference, and the loop that acts on it.
 //!
-//! Invariant: data is deleted for one of three reasons. There is a tombstone for the topic. Or the
-//! partition should be elsewhere, and its leader has said, later than anything this replica knows,
-//! that this disk is no member. Or the metadata says that another replica survived a forced
-//! recovery, and that one leads (`generations`).
-//! A log that belongs to no known topic stays, as this broker's metadata may be out of date. A
-//! replica that is no longer a target is opened all the same, because its group may still need its
-//! vote.
+//! Data is deleted for only three reasons. The topic has a tombstone. Or the partition is assigned elsewhere, and its
+//! leader's claim, which is newer than anything this replica knows, does not list this disk as a member. Or the
+//! metadata names another replica as the survivor of a forced recovery, and that one leads (`generations`). A log that
+//! belongs to no known topic stays, because this broker's metadata may be outdated. A replica that is no longer
+//! assigned is still opened, because its group may need its vote.
 //!
-//! A change of the metadata starts a round over the topics that it concerns. Damage, a stopped group and a forced recovery
-//! that only a leader knows of are found by the periodic round over all replicas.
+//! A change of the metadata starts a round over the topics that it concerns. Corruption, a stopped group and a forced
+//! recovery that only a leader knows of are found by the periodic round over all replicas.
 
 use super::configure::Configurer;
 use super::generations::{self, LeaderReport, OpenedLog};
@@ -45,10 +42,10 @@ use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
-/// Groups opened at once: each costs a few tasks and an election, which share syncs.
+/// The most groups that are opened at once. Each costs a few tasks and an election, and they share syncs.
 const CONCURRENT_OPENS_MAX: usize = 256;
 
-/// How long a failed opening or deletion, or a group that ended, waits for another try.
+/// How long a failed opening or deletion, or a stopped group, waits for its retry.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, PartialEq)]
@@ -61,7 +58,7 @@ pub enum ReplicaAction {
         topic: Uuid,
         index: i32,
     },
-    /// The partition goes on without this replica.
+    /// Deletes a replica that its leader has removed from the group.
     Release {
         topic: Uuid,
         index: i32,
@@ -74,11 +71,11 @@ pub struct LocalMembership {
     pub disk: u64,
     pub generation: u32,
     pub term: u64,
-    /// One more than the index of the last entry here that names the members; 0 for none.
+    /// One more than the index of its last membership entry, or 0 if it has none.
     pub membership_version: u64,
 }
 
-/// Whether the leader has said, later than anything this replica knows, that its disk is no member.
+/// Whether the leader's claim is at least as new as anything this replica knows, and does not list its disk as a member.
 pub fn is_removed(own: LocalMembership, claim: Option<&Claim>) -> bool {
     claim.is_some_and(|c| {
         let later = c.term >= own.term
@@ -89,8 +86,8 @@ pub fn is_removed(own: LocalMembership, claim: Option<&Claim>) -> bool {
     })
 }
 
-/// What to do so that this broker holds what the state says. `released`: replicas held here whose leader
-/// has let them go.
+/// The actions that make this broker hold the replicas that `state` assigns. `released` lists the open replicas that
+/// their leaders have removed.
 pub fn diff(
     state: &ClusterState,
     node: i32,
@@ -147,7 +144,7 @@ fn diff_within(
     actions
 }
 
-/// What a partition of a topic needs to open on this broker.
+/// Builds the specification with which a partition is opened on this broker.
 pub type SpecFactory = Arc<dyn Fn(&Topic, i32) -> PartitionSpec + Send + Sync>;
 
 /// Opens and deletes replicas as the metadata says. The registry's only writer.
@@ -167,8 +164,7 @@ pub struct ReplicaReconciler {
 }
 
 impl ReplicaReconciler {
-    /// Follows the metadata until its group is gone. Every few seconds it tries again what has
-    /// failed.
+    /// Follows the metadata until its group stops. It retries failed actions every few seconds.
     pub async fn run(self: Arc<Self>) {
         let (mut view, mut settings) = (self.metadata.watch(), self.settings.watch());
         let (mut previous, mut unfinished) = (None, BTreeSet::new());
@@ -220,7 +216,7 @@ impl ReplicaReconciler {
         }
     }
 
-    /// Closes groups whose core has ended; the difference then opens them again.
+    /// Closes the Raft groups that have stopped. The difference then reopens them.
     async fn drop_failed(&self, scope: &TopicScope) {
         for partition in self.replicas(scope) {
             consume_budget().await;
@@ -280,8 +276,8 @@ impl ReplicaReconciler {
         }
     }
 
-    /// Damaged replicas are handed over if they lead, and then closed to be written again by whoever leads.
-    /// One whose leader is gone stays: it may be the last that has what was acknowledged.
+    /// Transfers the leadership of corrupt replicas, and then closes them to be rebuilt from the leader. A replica
+    /// whose leader is gone stays, because it may be the last copy of acknowledged records.
     async fn rebuild_corrupt(&self, scope: &TopicScope) {
         for partition in self.replicas(scope) {
             consume_budget().await;
@@ -320,7 +316,7 @@ impl ReplicaReconciler {
         }
     }
 
-    /// A replica that could not be opened for damage is written again if somebody else serves the partition.
+    /// Rebuilds a replica that is too corrupt to open, if another broker leads its partition.
     fn rebuild_unopened(&self, topic: &Uuid, index: i32) {
         let key = LogKey {
             topic: topic.to_bytes(),
@@ -337,7 +333,7 @@ impl ReplicaReconciler {
         }
     }
 
-    /// Gives up the lead of partitions that could not be opened again: the other replicas can do without this one.
+    /// Gives up the leadership of partitions that could not be reopened, so that the other replicas elect a leader.
     async fn give_up_unopened(&self) {
         let me = self.metadata.node_id();
         let unopened = self.registry.unopened().into_iter();
@@ -351,7 +347,7 @@ impl ReplicaReconciler {
         }
     }
 
-    /// Compares all replicas once, and acts on the difference; false if something is left to try again.
+    /// Compares all replicas once, and acts on the difference. Returns false if something needs a retry.
     pub fn round<'a>(&'a self, state: &'a ClusterState) -> BoxFuture<'a, bool> {
         Box::pin(async move { self.reconcile(state, &TopicScope::All).await.is_empty() })
     }
@@ -467,7 +463,7 @@ impl ReplicaReconciler {
                 self.claims.push(topic, index);
             }
             Some(Ok(Err(OpenFailure { topic, index, why }))) => {
-                // Said once: it is tried again every few seconds.
+                // The error is logged once, although the opening is retried every few seconds.
                 if self.registry.failure(&topic.1, index).as_ref() != Some(&why) {
                     error!(
                         topic = topic.0,
@@ -494,7 +490,7 @@ impl ReplicaReconciler {
         let (disk, data_dir) = (self.storage.clone(), self.data_dir.clone());
         let claim = self.leaders.get(&topic, index);
         let deleting = move || {
-            // A replica that is elsewhere now may come back.
+            // A reassigned replica may be assigned here again.
             if let (DeleteReason::Elsewhere, Some(log)) = (why, disk.log(key)) {
                 let membership_index = claim.and_then(|c| LeaderReport::of(&c).membership_index);
                 let membership_index =
@@ -517,7 +513,7 @@ impl ReplicaReconciler {
         }
     }
 
-    /// Tells the cluster that nothing of a deleted topic is left here.
+    /// Reports to the controller that this disk has no replicas of deleted topics left.
     async fn reap(&self, state: &ClusterState) {
         let node = self.metadata.node_id();
         let tombstones = state.indexes().tombstones_of(node);
@@ -528,7 +524,7 @@ impl ReplicaReconciler {
             .iter()
             .flat_map(|topic| self.storage.logs_of(topic.to_bytes()))
             .collect();
-        // A restart would bring these back, and nobody would know any more that they are deleted.
+        // A restart would bring these logs back, and without a tombstone nothing would delete them.
         on_disk.extend(self.storage.pending_deletions());
         let on_disk: BTreeSet<[u8; 16]> = on_disk.iter().map(|k| k.topic).collect();
         let ids: Vec<TopicId> = tombstones
@@ -558,19 +554,19 @@ impl ReplicaReconciler {
     }
 }
 
-/// Whether another replica leads and is there: it can write this one again.
+/// Whether another replica leads and is alive, so that this one can be rebuilt from it.
 fn is_led_elsewhere(election: &ElectionState, has_heartbeat: impl Fn(DiskId) -> bool) -> bool {
     !election.leads && election.leader.is_some_and(has_heartbeat)
 }
 
-/// Why a replica goes.
+/// Why a replica is deleted. The variants' names appear in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DeleteReason {
     TopicDeleted,
     Elsewhere,
 }
 
-/// Nothing, if the replica is not to be opened, or not yet.
+/// `None` if the replica must not be opened, or not yet.
 type OpenResult = Result<Option<Arc<Partition>>, OpenFailure>;
 
 /// A partition that cannot be opened, and why.

@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-/// How long a start waits for what peers remember of it.
+/// How long a starting broker waits for its peers' reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const CLEANUP_RETRY_BACKOFF: Duration = Duration::from_secs(2);
@@ -65,7 +65,7 @@ impl StaleDiskCheck {
         })
     }
 
-    /// From here on it is known who the peers are.
+    /// Starts watching the peers whose reports the check waits for.
     pub(crate) fn watch_peers(&self, detector: &FailureDetector) {
         *self.peer_states.lock() = Some(detector.subscribe());
     }
@@ -89,8 +89,8 @@ impl StaleDiskCheck {
         done
     }
 
-    /// Compares our logs with what a peer remembers. If a log is shorter, its replica votes only
-    /// once it has reached the index that `raise_floor` is told. Blocks.
+    /// Compares the local logs with a peer's report. If a log is shorter, its replica votes only once it has reached
+    /// the index that is passed to `raise_floor`. Blocks.
     pub(crate) fn check_report(
         &self,
         from: DiskId,

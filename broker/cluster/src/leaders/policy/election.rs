@@ -219,7 +219,7 @@ impl ElectionTimer {
         may_begin && self.start_if_due(position, now)
     }
 
-    /// Notes the highest term of any replica. A new one means that an election has begun.
+    /// Records the highest term of any replica. A new one means that an election has begun.
     fn observe(&mut self, term: u64, now: Instant) {
         if term > self.term {
             self.not_before = now + BACKOFF_MIN * (1 << self.elections.min(BACKOFF_DOUBLINGS_MAX));
@@ -234,7 +234,7 @@ impl ElectionTimer {
         self.deferring_since = self.not_before.max(now);
     }
 
-    /// Whether the candidate with `better` others before it campaigns now. If so, that election is noted.
+    /// Whether the candidate with `better` others before it campaigns now. If so, that election is recorded.
     fn start_if_due(&mut self, better: usize, now: Instant) -> bool {
         let is_due = now >= self.deferring_since + TURN * better as u32;
         if is_due {

@@ -206,7 +206,7 @@ mod tests {
             Self(WriteStallDetector::default(), Instant::now())
         }
 
-        /// The time in ms until a verdict is `matches`, within `limit_ms`.
+        /// The time in ms until a decision `matches`, within `limit_ms`.
         fn until(
             &mut self,
             (progress, is_replaceable): (WriteProgress, bool),

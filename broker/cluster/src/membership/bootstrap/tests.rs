@@ -98,7 +98,7 @@ impl World {
         }
     }
 
-    /// The next thing that a broker does; others may do theirs between its two looks.
+    /// Takes a broker's next step. Other brokers may take theirs between its two rounds of requests.
     fn step(&mut self, who: usize) {
         let broker = self.brokers[who].clone();
         let responses: SeedResponses = broker
@@ -159,7 +159,7 @@ impl World {
         (broker.disk, broker.state) = (disk, searching());
     }
 
-    /// Clusters that somebody belongs to.
+    /// The clusters that have a member.
     fn clusters(&self) -> BTreeSet<&String> {
         let states = self.brokers.iter().map(|b| &b.state);
         let ids = states.filter_map(|s| match s {
