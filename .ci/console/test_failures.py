@@ -35,7 +35,7 @@ def loses_a_broker(options, browser, fail, recover, **how):
     with Deployment(options, **how) as cluster, browser.tab(cluster.console()) as tab, browser.tab(cluster.console()) as overview:
         add_topics(cluster)
         victim = cluster.node_id(1)
-        overview.open("/").shows("The cluster is healthy")
+        overview.open("/").shows("every replica is in sync")
         fail(cluster)
         overview.shows(f"Broker {victim} is down")
         # That banner has a request of its own, and can appear before the page is refreshed.
@@ -54,7 +54,7 @@ def loses_a_broker(options, browser, fail, recover, **how):
         assert "Could not plan" in tab.open("/groups/reset?id=readers&to=end", 400).text()
         tab.open("/groups?id=readers")
         recover(cluster)
-        overview.shows("The cluster is healthy")
+        overview.shows("every replica is in sync")
         tab.until("the lag is known again", lambda: tab.stat("Lag") == "30")
 
 
@@ -125,7 +125,7 @@ def a_disk_is_full(options, browser):
             assert len(tab.open("/topics/single/records").table("Records")) == 30
             tab.open("/topics/single/produce").submit("Produce", 503, value="x", partition=str(partition))
             disk.give_back()
-            tab.open("/").shows("The cluster is healthy")
+            tab.open("/").shows("every replica is in sync")
 
 
 def fetch(url):
@@ -208,7 +208,7 @@ def there_are_10000_partitions_and_2000_groups(options, browser):
         commit_groups(cluster, [f"group-{n:04}" for n in range(2000)], "wide")
         until(DEADLINE, "every partition has a leader", lambda: len(cluster.leaders("wide")) == 1000)
 
-        tab.open("/").shows("The cluster is healthy")
+        tab.open("/").shows("every replica is in sync")
         assert number(tab.stat("Partitions")) == cluster.json("cluster", "info")["partitions"] > 10_000
         tab.until("the overview lists groups", lambda: len(tab.table("Groups that lag most")) == 5)
         assert [row["Partitions"] for row in tab.open("/topics").table("Topics")] == ["1,000"] * 10

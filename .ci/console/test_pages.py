@@ -192,7 +192,7 @@ def a_form_needs_its_token(setup):
 def brokers_and_topics_agree_with_logctl(setup):
     cluster = setup.cluster
     with setup.tab() as tab:
-        tab.open("/").shows("The cluster is healthy")
+        tab.open("/").shows("every replica is in sync")
         info = cluster.json("cluster", "info")
         assert [tab.stat(name) for name in ("Brokers up", "Topics", "Partitions")] == ["3 of 3", str(info["topics"]), str(info["partitions"])]
         assert [number(row["Replicas"]) for row in tab.open("/brokers").table("Brokers")] == [node["replicas"] for node in cluster.json("node", "list")]

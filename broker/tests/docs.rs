@@ -1,4 +1,4 @@
-//! The manual's lists are the program's own: settings, metrics and alerts.
+//! The manual's lists are the program's own: settings, metrics, findings and alerts.
 //!
 //! `LOGD_WRITE_DOCS=1 cargo test -p logd --test docs` writes the generated pages anew.
 
@@ -8,6 +8,7 @@ use logd::config::live::{Applies, SETTINGS};
 use logd::config::start::{RawConfig, texts};
 use logd::config::topic as topic_config;
 use logd::metrics;
+use logd_proto::health::FindingKind;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
@@ -98,6 +99,25 @@ fn every_metric_is_in_the_manual() {
         writeln!(page, "| `{}` | {kind} | {labels} | {help} |", metric.name).expect("text");
     }
     is_current("metrics.md", &page);
+}
+
+#[test]
+fn every_kind_of_finding_is_in_the_manual() {
+    let rules = fs::read_to_string(root().join("grafana/alerts.yaml")).expect("the alerts");
+    let mut page =
+        String::from("\n| kind | severity | check | alert | meaning |\n|---|---|---|---|---|\n");
+    for kind in FindingKind::ALL.iter().map(|kind| kind.info()) {
+        let (name, manual, check, meaning) = (kind.name, kind.manual, kind.check, kind.meaning);
+        let (severity, alert) = (kind.severity.name(), kind.alert.unwrap_or_default());
+        let exists = kind.alert.is_none() || rules.contains(&format!("- alert: {alert}\n"));
+        assert!(exists, "{name} names the unknown alert {alert}");
+        writeln!(
+            page,
+            "| [`{name}`]({manual}) | {severity} | {check} | {alert} | {meaning} |"
+        )
+        .expect("text");
+    }
+    is_current("health.md", &page);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Kafka's, ZooKeeper's and logd's wire formats: bytes to values and back.
 //!
-//! [`rpc`] has the gRPC messages and stubs, and [`completeness`] the rules that read some of them. All other items are those of
-//! `logd-codec`, a separate crate so that `logd-client` needs no gRPC stack.
+//! [`rpc`] has the gRPC messages and stubs, and [`completeness`] and [`health`] the rules that read some of them. All other items
+//! are those of `logd-codec`, a separate crate so that `logd-client` needs no gRPC stack.
 
 #![cfg_attr(
     not(test),
@@ -13,6 +13,7 @@
 )]
 
 pub mod completeness;
+pub mod health;
 pub mod rpc;
 
 pub use logd_codec::*;

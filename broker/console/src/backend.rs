@@ -104,7 +104,6 @@ pub trait Backend: Send + Sync + 'static {
     fn health(&self) -> Reply<'_, admin::HealthResponse>;
     fn load(&self) -> Reply<'_, admin::DescribeLoadResponse>;
     fn balancer(&self) -> Reply<'_, admin::DescribeBalancerResponse>;
-    fn failovers(&self) -> Reply<'_, admin::ListFailoversResponse>;
     fn security(&self) -> Reply<'_, admin::DescribeSecurityResponse>;
 
     /// Of all topics if `topic` is empty.

@@ -18,7 +18,6 @@ pub(crate) struct Caches {
     pub health: Cache<admin::HealthResponse>,
     pub load: Cache<admin::DescribeLoadResponse>,
     pub balancer: Cache<admin::DescribeBalancerResponse>,
-    pub failovers: Cache<admin::ListFailoversResponse>,
     pub security: Cache<admin::DescribeSecurityResponse>,
     pub partitions: Cache<admin::ListPartitionsResponse>,
     pub share_records: Cache<admin::CountShareRecordsResponse>,

@@ -141,12 +141,6 @@ impl Viewer {
             .await
     }
 
-    pub async fn failovers(&self) -> Answer<admin::ListFailoversResponse> {
-        let cache = &self.state.caches.failovers;
-        self.shared("ListFailovers", cache, "", |b| b.failovers())
-            .await
-    }
-
     pub async fn security(&self) -> Answer<admin::DescribeSecurityResponse> {
         let cache = &self.state.caches.security;
         self.shared("DescribeSecurity", cache, "", |b| b.security())

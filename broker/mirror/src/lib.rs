@@ -15,6 +15,7 @@ mod context;
 mod error;
 mod fetch;
 mod filter;
+mod health;
 mod keys;
 mod link;
 mod losses;

@@ -3,7 +3,7 @@
 use crate::admin::MirrorAdmin;
 use crate::context::MirrorContext;
 use crate::source::Source;
-use crate::supervisor;
+use crate::{health, supervisor};
 use logd_cluster::MIRROR_CLIENT_ID;
 use logd_proto::rpc::mirror::mirror_server::{Mirror, MirrorServer};
 use logd_service::{BindContext, OptionalService, ServiceError, StartContext};
@@ -57,6 +57,7 @@ impl OptionalService for MirrorService {
             disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
         });
         self.admin.context.get_or_init(|| Arc::downgrade(&context));
+        start.health_sources.add(health::source(&context));
         start.tasks.spawn("mirroring", &context, supervisor::run);
         Ok(())
     }

@@ -175,12 +175,21 @@ fn local_link_status(
 
 /// As [`local_status`], for the whole cluster.
 pub async fn cluster_status(context: &MirrorContext, name: &str) -> api::StatusResponse {
+    cluster_status_within(context, name, PEER_TIMEOUT).await
+}
+
+/// A live broker that does not respond within `peer_timeout` is named in each link's errors.
+pub async fn cluster_status_within(
+    context: &MirrorContext,
+    name: &str,
+    peer_timeout: Duration,
+) -> api::StatusResponse {
     let request = api::StatusRequest {
         link: name.to_owned(),
         local: true,
     };
     let reports = context
-        .query(PEER_TIMEOUT)
+        .query(peer_timeout)
         .others(|mut client| async move { client.status(request).await })
         .await;
     let mut all = local_status(context, name);

@@ -3,10 +3,12 @@
 //! A service is one crate that implements [`OptionalService`], and one entry in `logd`'s `node/services.rs`.
 
 mod bound;
+mod health;
 mod lifecycle;
 mod operator;
 
 pub use bound::{Bound, BoundListener, certified_host};
+pub use health::{HealthSource, HealthSources, ServiceHealth};
 pub use lifecycle::{
     BindContext, BrokerContext, ClientFactory, OptionalService, ServiceError, StartContext,
     find_service,

@@ -1,6 +1,7 @@
 //! The steps in the life of an optional service, and what the broker provides at each.
 
 use crate::bound::{Bound, certified_host};
+use crate::health::HealthSources;
 use crate::operator::{OperatorApi, OperatorAuthorizer};
 use logd_base::access::Principal;
 use logd_base::config::live::DynamicConfig;
@@ -143,6 +144,7 @@ pub struct StartContext<'a> {
     pub admin_port: &'a MountPoint,
     pub logins: &'a Arc<LoginService>,
     pub operator: Arc<dyn OperatorApi>,
+    pub health_sources: &'a HealthSources,
     pub clients: ClientFactory,
     /// Makes a Kafka client with which the named service acts as a super user.
     pub own_client: &'a dyn Fn(&str) -> ClientBuilder,

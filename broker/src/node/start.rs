@@ -116,11 +116,15 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         server: &mut server,
         admin_port: &ports.admin,
         logins: &logins,
-        operator: Arc::new(ports.operator),
+        operator: Arc::new(ports.operator.clone()),
+        health_sources: ports.operator.health_sources(),
         clients: internal.factory(),
         own_client: &|service| internal.client(InternalCaller::super_user(service)),
         tasks: &mut tasks,
     })?;
+    tasks.spawn("health-findings", &ports.operator, |operator| {
+        operator.export_findings()
+    });
     tasks.spawn_critical(
         "dynamic-config",
         updater.follow(member.cluster.clone(), keeper),

@@ -1,5 +1,4 @@
-//! The cluster as a whole: brokers, their builds, their part in the metadata group, and what is
-//! wrong.
+//! Describes this broker, and the cluster's brokers with their builds and their roles in the metadata quorum.
 
 use super::Ready;
 use crate::cluster::{
@@ -31,10 +30,8 @@ fn duty(view: &ClusterState, node: i32) -> String {
 
 impl Ready {
     pub(super) fn describe_broker(&self) -> api::DescribeBrokerResponse {
-        let (node_id, closed) = (
-            self.cluster.node_id(),
-            self.settings.snapshot().config.closed_ports(),
-        );
+        let (node_id, settings) = (self.cluster.node_id(), self.settings.snapshot());
+        let closed = settings.config.closed_ports();
         api::DescribeBrokerResponse {
             node_id,
             closed_ports: closed
@@ -46,6 +43,7 @@ impl Ready {
             failed: self.failed_here(),
             cluster_id: self.cluster.cluster_id().to_owned(),
             vitals: Some((self.vitals.0)()),
+            reserve_bytes: Some(settings.config.storage.reserve_bytes),
             starting: !self.serves_clients.load(Ordering::Relaxed),
         }
     }
@@ -102,7 +100,10 @@ impl Ready {
         named.take(FAILED_MAX).collect()
     }
 
-    async fn query_broker(&self, node: i32) -> Result<api::DescribeBrokerResponse, QueryError> {
+    pub(super) async fn query_broker(
+        &self,
+        node: i32,
+    ) -> Result<api::DescribeBrokerResponse, QueryError> {
         if node == self.cluster.node_id() {
             return Ok(self.describe_broker());
         }
@@ -184,77 +185,5 @@ impl Ready {
             indexes.map(|index| self.cluster.leaders.get(&t.id, index))
         });
         partitions.flatten().filter(|c| c.node == node).count()
-    }
-
-    pub(super) async fn health(&self) -> api::HealthResponse {
-        let view = self.cluster.view();
-        let responses = join_all(view.brokers.keys().map(|node| self.query_broker(*node))).await;
-        let (mut failed, mut dead_brokers, mut unreported_brokers) =
-            (Vec::new(), Vec::new(), Vec::new());
-        let mut closed_ports = Vec::new();
-        for (&node_id, response) in view.brokers.keys().zip(responses) {
-            match response {
-                _ if !self.cluster.liveness.is_alive(node_id) => dead_brokers.push(node_id),
-                Err(QueryError::Dead) => dead_brokers.push(node_id),
-                Err(error) => unreported_brokers.push(error.of_broker(node_id)),
-                Ok(broker) => {
-                    failed.extend(broker.failed);
-                    closed_ports.extend(broker.closed_ports);
-                    if broker.starting {
-                        let reason = "it is still starting".to_owned();
-                        unreported_brokers.push(api::UnreportedBroker { node_id, reason });
-                    }
-                }
-            }
-        }
-        if self.cluster.freshness.is_fetched() {
-            unreported_brokers.push(api::UnreportedBroker {
-                node_id: self.cluster.node_id(),
-                reason: "the controller's metadata log does not reach it, so it fetches the metadata from other brokers".to_owned(),
-            });
-        }
-        let slow = view.brokers.keys().copied();
-        let slow_disks: Vec<i32> = slow
-            .filter(|n| {
-                self.cluster.liveness.is_alive(*n) && self.cluster.liveness.disk_is_slow(*n)
-            })
-            .collect();
-        let (mut under_replicated, mut leaderless) = (Vec::new(), Vec::new());
-        // Clients show only the first few names.
-        let mut topics: Vec<_> = view.topics.values().collect();
-        topics.sort_by_key(|topic| topic.internal);
-        for topic in topics {
-            for (target, index) in topic.partitions.iter().zip(0..) {
-                let name = api::PartitionName {
-                    topic: topic.name.clone(),
-                    partition: index,
-                };
-                let Some(claim) = self.cluster.leadership.live_claim(&topic.id, index) else {
-                    leaderless.push(name);
-                    continue;
-                };
-                if !claim.is_in_sync_on(&view, target) {
-                    under_replicated.push(name);
-                }
-            }
-        }
-        let metadata_leaderless = self.cluster.recovery.check_metadata_quorum().is_err();
-        let metadata_voters_missing = self.cluster.controller.missing_metadata_voters() as u32;
-        let metadata = !metadata_leaderless && metadata_voters_missing == 0;
-        let whole = under_replicated.is_empty() && leaderless.is_empty() && failed.is_empty();
-        let well = whole && dead_brokers.is_empty() && slow_disks.is_empty();
-        api::HealthResponse {
-            healthy: well && metadata && unreported_brokers.is_empty() && closed_ports.is_empty(),
-            unreported_brokers,
-            closed_ports,
-            under_replicated,
-            leaderless,
-            dead_brokers,
-            slow_disks,
-            moving: view.reassignments().count() as u32,
-            metadata_leaderless,
-            failed,
-            metadata_voters_missing,
-        }
     }
 }

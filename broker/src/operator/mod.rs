@@ -9,6 +9,7 @@ mod blocked_tasks;
 mod copies;
 mod describe;
 mod failover;
+mod health;
 mod load;
 mod partitions;
 mod placement;
@@ -27,7 +28,7 @@ use crate::config::live::DynamicConfig;
 use crate::partition::PartitionRegistry;
 use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::admin::{self as api};
-use logd_service::{OperatorApi, OperatorAuthorizer, OperatorPermission};
+use logd_service::{HealthSources, OperatorApi, OperatorAuthorizer, OperatorPermission};
 use logd_share::ShareGroups;
 use logd_storage::Disk;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,6 +50,7 @@ pub struct OperatorService {
     search: Arc<watch::Sender<api::Search>>,
     security_reporter: Arc<OnceLock<SecurityReporter>>,
     share_groups: Arc<OnceLock<Weak<ShareGroups>>>,
+    health_sources: HealthSources,
 }
 
 /// How the broker looks up what it knows of its machine.
@@ -80,6 +82,11 @@ impl Ready {
 impl OperatorService {
     pub fn authorizer(&self) -> &OperatorAuthorizer {
         &self.authorizer
+    }
+
+    /// The optional services that add to the health report.
+    pub fn health_sources(&self) -> &HealthSources {
+        &self.health_sources
     }
 
     /// From here on it answers.
@@ -331,11 +338,8 @@ impl Admin for OperatorService {
     }
 
     async fn health(&self, request: Request<api::HealthRequest>) -> Answer<api::HealthResponse> {
-        Ok(Response::new(
-            self.ready_for(&request, OperatorPermission::Describe)?
-                .health()
-                .await,
-        ))
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
+        Ok(Response::new(self.health_report(ready).await))
     }
 
     async fn describe_load(

@@ -98,9 +98,12 @@ async fn a_third_rack_repairs_all_but_the_manual_placements() {
         ) == 2.0
     });
     until_seen(
-        "they do not affect health",
+        "they are only a warning",
         || at.health(),
-        |health| health.healthy,
+        |health| {
+            let mut findings = health.findings.iter();
+            health.healthy && findings.any(|f| f.kind == "rack_exposure" && f.count == 2)
+        },
     )
     .await;
     assert!(at.describe("automatic").await[0].replicas.contains(&4));

@@ -35,7 +35,10 @@ const CORE: Layers = &[
     ("internal", &["access", "peers", "raft"]),
     ("lag", &["partition"]),
     ("admin", &["config", "metrics", "tls"]),
-    ("operator", &["access", "config", "partition", "peers"]),
+    (
+        "operator",
+        &["access", "config", "metrics", "partition", "peers"],
+    ),
     ("test_support", &["config", "partition", "raft"]),
     (
         "peers",

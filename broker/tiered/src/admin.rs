@@ -1,6 +1,6 @@
 //! The gRPC service `Backup`.
 
-use crate::context::{TaskId, TieredContext};
+use crate::context::{PEER_TIMEOUT, TaskId, TieredContext};
 use crate::defaults::RecordDefaults;
 use crate::error::{RemoteError, Result};
 use crate::remote_partition::{RemotePartition, log_key};
@@ -69,11 +69,23 @@ async fn status(
     if !name.is_empty() && context.cluster.view().topic(name).is_none() {
         return Err(unknown_topic(name));
     }
+    let status = status_of_all_brokers(context, name, upload, PEER_TIMEOUT);
+    Ok(Response::new(status.await))
+}
+
+/// A live broker that does not respond within `peer_timeout` is named in the errors.
+pub async fn status_of_all_brokers(
+    context: &TieredContext,
+    name: &str,
+    upload: bool,
+    peer_timeout: Duration,
+) -> api::StatusResponse {
     let local = api::StatusRequest {
         topic: name.to_owned(),
         local: true,
     };
-    let calls = context.query().others(move |mut client| async move {
+    let query = context.query_within(peer_timeout);
+    let calls = query.others(move |mut client| async move {
         match upload {
             true => client.upload(local).await,
             false => client.status(local).await,
@@ -101,10 +113,10 @@ async fn status(
         Some(Err(_)) => format!("the bucket did not respond within {PROBE_TIMEOUT:?}"),
     };
     reports.push(local_status(context, name, upload).await);
-    Ok(Response::new(api::StatusResponse {
+    api::StatusResponse {
         bucket_error,
         ..cluster_status(context, name, reports)
-    }))
+    }
 }
 
 /// Returns the damage. The bucket alone cannot show that its newest snapshot is gone, so it takes the controller's status.

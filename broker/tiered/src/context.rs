@@ -26,7 +26,7 @@ use tonic::transport::Channel;
 /// The internal topics that are backed up.
 pub const BACKED_UP_INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC];
 
-const PEER_TIMEOUT: Duration = Duration::from_secs(4);
+pub const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Whether this cluster's own S3 service has an object, by bucket and key.
 pub type LocalObjectLookup =
@@ -144,7 +144,11 @@ impl TieredContext {
     }
 
     pub fn query(&self) -> BrokerQuery<'_, BackupClient<Channel>> {
-        BrokerQuery::new(&self.cluster, PEER_TIMEOUT, |channel| {
+        self.query_within(PEER_TIMEOUT)
+    }
+
+    pub fn query_within(&self, timeout: Duration) -> BrokerQuery<'_, BackupClient<Channel>> {
+        BrokerQuery::new(&self.cluster, timeout, |channel| {
             BackupClient::new(channel).max_decoding_message_size(QUERY_RESPONSE_BYTES_MAX)
         })
     }

@@ -21,6 +21,7 @@ mod controller;
 mod defaults;
 mod error;
 mod format;
+mod health;
 mod losses;
 mod metadata_backup;
 mod ownership;

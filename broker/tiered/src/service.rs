@@ -5,7 +5,7 @@ use crate::archiver::UploadLimits;
 use crate::bucket::{BucketUrl, Directory, StoreBucket};
 use crate::context::{LocalObjectLookup, TieredContext};
 use crate::reader::RemoteReader;
-use crate::supervisor;
+use crate::{health, supervisor};
 use logd_base::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
 use logd_proto::rpc::backup::backup_server::{Backup, BackupServer};
@@ -111,6 +111,7 @@ impl OptionalService for TieredService {
         started: &[Box<dyn OptionalService>],
     ) -> Result<(), ServiceError> {
         if let Some(Some(context)) = self.admin.context.get() {
+            start.health_sources.add(health::source(context));
             let local_objects = (self.find_local_objects)(started);
             start
                 .tasks

@@ -19,10 +19,13 @@ struct BrokerCopy {
     bytes_per_second: i64,
     remaining_seconds: Option<u64>,
     blocked_by: Option<String>,
+    #[serde(skip)]
+    explanation: Option<String>,
 }
 
 impl From<api::CopyProgress> for BrokerCopy {
     fn from(copy: api::CopyProgress) -> Self {
+        let explanation = copy.explanation().map(str::to_owned);
         let blocked_by = Some(copy.blocked_by).filter(|cause| !cause.is_empty());
         let rate = u64::try_from(copy.bytes_per_second)
             .ok()
@@ -34,49 +37,21 @@ impl From<api::CopyProgress> for BrokerCopy {
             bytes_per_second: copy.bytes_per_second,
             remaining_seconds: rate.map(|rate| copy.remaining_bytes.div_ceil(rate)),
             blocked_by,
+            explanation,
         }
     }
 }
 
 impl BrokerCopy {
     fn status(&self) -> Option<String> {
-        let blocked = self
-            .blocked_by
-            .as_deref()
-            .map(|cause| format!("blocked: {}", explain(cause)));
+        let blocked = self.explanation.as_ref();
+        let blocked = blocked.map(|cause| format!("blocked: {cause}"));
         blocked.or_else(|| {
             Some(format!(
                 "about {} left",
                 HumanDuration(Duration::from_secs(self.remaining_seconds?))
             ))
         })
-    }
-}
-
-fn explain(cause: &str) -> &str {
-    match cause {
-        "unreachable" => "a leader cannot reach the broker",
-        "disk_space" => "its disk is nearly full; free space there, or move replicas elsewhere",
-        "no_progress" => {
-            "the backlog has not shrunk for a minute; check its disk and network, or slow the producers"
-        }
-        other => other,
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct BlockedCopy {
-    pub node: i32,
-    cause: String,
-}
-
-impl BlockedCopy {
-    pub fn summary(&self) -> String {
-        format!(
-            "node {} cannot catch up: {}",
-            self.node,
-            explain(&self.cause)
-        )
     }
 }
 
@@ -105,18 +80,6 @@ impl CopyStatus {
                 .await
         });
         call.await.ok().map(Self::from)
-    }
-
-    pub fn blocked(self) -> Vec<BlockedCopy> {
-        let brokers = self.brokers.into_iter();
-        brokers
-            .filter_map(|copy| {
-                Some(BlockedCopy {
-                    node: copy.node,
-                    cause: copy.blocked_by?,
-                })
-            })
-            .collect()
     }
 
     /// Empty if nothing is being copied.

@@ -52,8 +52,6 @@ mod partition;
 mod top;
 mod watch;
 
-mod disk_alarms;
-
 mod ca;
 mod dev;
 

@@ -19,6 +19,7 @@ use logctl_common::failure::{Exit, Failure};
 use logd_client_core::error::{RequestError, TlsError};
 use logd_client_core::{Admin, RetryPolicy, Tls};
 use logd_proto::address::join_host_port;
+use logd_proto::health::add_findings_for_0_1_5;
 use logd_proto::rpc::admin as api;
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::backup::backup_client::BackupClient;
@@ -46,7 +47,6 @@ const POLL_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a status that is only a part of another command's output. Longer than a broker
 /// waits for its peers.
 pub const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(4);
-pub const STATUS_UNKNOWN: &str = "the status is unknown, because a broker did not respond in time";
 
 /// Whom to ask.
 #[derive(Clone, Debug, Default, Args)]
@@ -275,10 +275,14 @@ impl OperatorClient {
     }
 
     pub async fn health(&mut self) -> Result<api::HealthResponse, RpcError> {
-        self.call_admin("health", |mut client| async move {
+        let response = self.call_admin("health", |mut client| async move {
             client.health(api::HealthRequest {}).await
-        })
-        .await
+        });
+        let mut health = response.await?;
+        if !health.has_findings {
+            add_findings_for_0_1_5(&mut health);
+        }
+        Ok(health)
     }
 
     /// A Kafka client of the same cluster, which does not retry.

@@ -192,7 +192,9 @@ fn a_failing_bucket_fails_the_backup_but_not_the_health_check() {
     });
     CommandOutput::poll_for("remote    warn", || run(&broker, "cluster health"));
     run(&broker, "cluster health --wait healthy").code(0);
-    CommandOutput::poll_for("remote: `logctl backup status`", || run(&broker, "doctor"));
+    CommandOutput::poll_for("resolved; see `logctl backup status`", || {
+        run(&broker, "doctor")
+    });
 
     fs::remove_file(&bucket).expect("it is removed");
     fs::rename(&moved, &bucket).expect("it moves");

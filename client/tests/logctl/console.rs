@@ -1,7 +1,7 @@
 //! Requests to a test broker's web console, for tests that compare it with `logctl`.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::broker::Broker;
@@ -74,10 +74,15 @@ fn until(request: impl Fn() -> Page, is_ready: impl Fn(&Page) -> bool) -> Page {
 
 fn request(broker: &Broker, method: &str, path: &str, form: &str) -> Page {
     let address = broker.node.as_ref().expect("it runs").bound().admin;
+    request_at(address, method, &format!("/console{path}"), form)
+}
+
+/// One request to any path of an admin port.
+pub fn request_at(address: SocketAddr, method: &str, path: &str, form: &str) -> Page {
     let mut socket = TcpStream::connect(address).expect("a connection");
     socket.set_read_timeout(Some(DEADLINE)).expect("a timeout");
     let request = format!(
-        "{method} /console{path} HTTP/1.0\r\nHost: {address}\r\n\
+        "{method} {path} HTTP/1.0\r\nHost: {address}\r\n\
          Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
         form.len()
     );

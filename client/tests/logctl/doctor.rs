@@ -203,7 +203,7 @@ fn three_brokers_lose_one_and_one_hangs() {
         table
             .code(6)
             .out
-            .contains("\nadvice for brokers: start the stopped brokers"),
+            .contains("\nadvice for brokers: start the brokers that are down"),
         "{table:#?}"
     );
 }

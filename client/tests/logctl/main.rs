@@ -35,6 +35,7 @@ mod everyday;
 mod group_batches;
 mod group_protocols;
 mod groups;
+mod health_report;
 mod help;
 mod library;
 mod locks;

@@ -453,7 +453,7 @@ fn a_dead_broker_leads_nothing_and_health_advises_starting_it() {
         run("cluster health")
     });
     CommandOutput::poll_for(&format!("dead: {id}\n"), || run("cluster health"))
-        .says("start the dead brokers");
+        .says("start the brokers that are down");
     let node = until(&cluster, &["node", "describe", &id.to_string()], |node| {
         node["alive"] == false
     });

@@ -123,6 +123,23 @@ impl Finding {
     }
 }
 
+impl LinkStatus {
+    /// The link's name.
+    pub fn name(&self) -> &str {
+        self.spec.as_ref().map_or("", |spec| &spec.name)
+    }
+}
+
+impl TopicStatus {
+    /// The state as tables and JSON show it.
+    pub fn state_name(&self) -> String {
+        let state = TopicState::try_from(self.state);
+        state
+            .map_or("unknown", |state| state.as_str_name())
+            .to_lowercase()
+    }
+}
+
 /// One thing that a link lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Obstacle {
@@ -159,6 +176,14 @@ impl Obstacle {
         };
         let message = finding.message.trim_start_matches("waiting: ");
         Some(Self::new(kind, &finding.subject, message))
+    }
+
+    /// The text without its subject, for a line that already names it.
+    pub fn detail(&self) -> String {
+        match self.partition {
+            Some(partition) => format!("partition {partition}: {}", self.message),
+            None => self.message.clone(),
+        }
     }
 
     /// The topic's name, if the subject is a topic.

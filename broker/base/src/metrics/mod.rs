@@ -453,6 +453,10 @@ pub fn set_storage_blocked(task: &str, cause: &str, count: usize) {
     gauge(&CORE.recorder, &STORAGE_BLOCKED, &[task, cause]).set(count as f64);
 }
 
+pub fn set_health_findings(kind: &'static str, severity: &'static str, count: u32) {
+    set(&HEALTH_FINDINGS, &[kind, severity], count.into());
+}
+
 pub fn panicked() {
     CORE.handles.panics.increment(1);
 }

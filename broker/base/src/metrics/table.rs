@@ -126,6 +126,8 @@ declare_metrics! {
     PARTITIONS_SINGLE_COPY: Gauge = "logd_partitions_single_copy";
     /// replicas on this broker that may continue alone, but could not yet: they have not been in sync since they were opened, or their membership is changing
     PARTITIONS_UNPAIRED: Gauge = "logd_partitions_unpaired";
+    /// brokers, partitions, topics or tasks that each kind of finding in the health report affects; 0 on every broker but the controller, as long as there is one
+    HEALTH_FINDINGS: Gauge = "logd_health_findings", labels ["kind", "severity"];
     /// partitions of the whole cluster that needlessly depend on one rack (racks), or of internal topics with too few replicas (internal); the repair is automatic or manual
     PARTITIONS_MISPLACED: Gauge = "logd_partitions_misplaced", labels ["problem", "repair"];
     /// replicas on this broker that stopped after an unrecoverable error; the broker log and `logctl cluster health` give the cause

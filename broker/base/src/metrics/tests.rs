@@ -35,6 +35,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     set_copy_remaining_bytes(1);
     set_misplaced_partitions("racks", false, 1);
     set_storage_blocked("retention", "error", 1);
+    set_health_findings("broker_down", "error", 1);
     panicked();
     group_rebalanced();
     set_partitions(Partitions::default());

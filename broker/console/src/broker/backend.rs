@@ -112,10 +112,6 @@ impl Backend for BrokerBackend {
         reply(self.parts.operator.describe_balancer(everything()))
     }
 
-    fn failovers(&self) -> Reply<'_, admin::ListFailoversResponse> {
-        reply(self.parts.operator.list_failovers(everything()))
-    }
-
     fn security(&self) -> Reply<'_, admin::DescribeSecurityResponse> {
         reply(self.parts.operator.describe_security(everything()))
     }

@@ -1,6 +1,5 @@
 //! The overview, and the two small resources that live pages poll.
 
-mod copies;
 mod findings;
 
 use logd_proto::topic_names::is_internal_topic;
@@ -75,11 +74,10 @@ async fn overview(
         };
         return render::page(&viewer, "overview.html", context);
     }
-    let (health, (cluster, brokers), (lagging, lag_pending), copies_warn) = tokio::join!(
+    let (health, (cluster, brokers), (lagging, lag_pending)) = tokio::join!(
         findings::load(&viewer, &notices),
         brokers::load(&viewer, &notices),
         lagging,
-        copies::warn(&viewer, &notices),
     );
     let rates = rates.current(&viewer);
     let busiest = rates.as_ref().map(|rates| {
@@ -94,7 +92,7 @@ async fn overview(
     let update_seconds = steady.map_or(UPDATE_SECONDS_MIN, |c| update_seconds(c.partitions));
     let context = values! {
         notices, command, health, cluster, lagging, lag_pending, busiest, update_seconds,
-        copies_warn, permitted => true,
+        permitted => true,
         totals => brokers::Totals::of(&brokers),
         brokers => most_notable(&brokers),
     };

@@ -52,14 +52,6 @@ struct Notice {
 pub(crate) struct Notices(Mutex<Vec<Notice>>);
 
 impl Notices {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
-    }
-
-    pub(crate) fn append(&self, other: Notices) {
-        self.0.lock().extend(other.0.into_inner());
-    }
-
     /// Waits for a source. If it fails or takes too long, adds a notice about `what`, such as "the topic's offsets".
     pub(crate) async fn load<T, E: SourceError>(
         &self,

@@ -1,6 +1,5 @@
 //! `logctl backup`, the two restore commands, and what other commands show of tiered storage.
 
-pub mod health;
 mod losses;
 mod now;
 pub mod partition;

@@ -46,7 +46,7 @@ impl Serialize for RemotePartition {
     }
 }
 
-pub(super) fn lag(bytes: u64, milliseconds: i64) -> String {
+pub fn lag(bytes: u64, milliseconds: i64) -> String {
     match milliseconds / 1000 {
         0 => HumanBytes(bytes).to_string(),
         seconds => format!("{}, {seconds}s", HumanBytes(bytes)),

@@ -9,6 +9,7 @@
 mod balance;
 mod config;
 mod health;
+mod health_report;
 mod info;
 mod quorum;
 mod rebalance;

@@ -3,10 +3,10 @@
 //! Each check yields one finding. They are in the order in which a user should read them, because
 //! an earlier finding often explains a later one.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use logctl_common::output::{count, joined};
+use logctl_common::output::count;
+use logd_proto::health::FindingKind;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
@@ -18,16 +18,6 @@ const NAMED_MAX: usize = 3;
 /// Larger than the measurement error with slow brokers, and large enough to put records into the
 /// wrong hour of a log.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
-
-/// Every partition and every client needs file descriptors. With a lower limit, a broker soon
-/// refuses clients.
-const OPEN_FILES_MIN: u64 = 4096;
-
-/// The fraction of a broker's open file limit at which the alert LogdOpenFilesLow fires.
-const OPEN_FILES_SHARE_MAX: f64 = 0.9;
-
-/// The fraction of free disk space at which the alert LogdDiskLow fires.
-const DISK_SHARE_MIN: f64 = 0.1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -53,7 +43,7 @@ impl CheckState {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    pub check: &'static str,
+    pub check: String,
     pub state: CheckState,
     pub detail: String,
     /// What to do; absent if there is nothing to do.
@@ -61,16 +51,16 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn ok(check: &'static str, detail: impl Into<String>) -> Finding {
+    fn ok(check: &str, detail: impl Into<String>) -> Finding {
         Finding {
-            check,
+            check: check.to_owned(),
             state: CheckState::Ok,
             detail: detail.into(),
             advice: None,
         }
     }
 
-    pub fn unknown(check: &'static str, why: impl Into<String>) -> Finding {
+    pub fn unknown(check: &str, why: impl Into<String>) -> Finding {
         Finding {
             state: CheckState::Unknown,
             ..Finding::ok(check, why)
@@ -79,19 +69,22 @@ impl Finding {
 
     /// Returns a bad finding if `problems` is not empty, and otherwise an ok one with `ok_detail`.
     pub fn from_problems(
-        check: &'static str,
+        check: &str,
         problems: Vec<String>,
         advice: &str,
         ok_detail: String,
     ) -> Finding {
-        if problems.is_empty() {
-            return Finding::ok(check, ok_detail);
+        match problems.is_empty() {
+            true => Finding::ok(check, ok_detail),
+            false => Finding::bad(check, abridged(&problems), advice),
         }
+    }
+
+    fn bad(check: &str, detail: String, advice: &str) -> Finding {
         Finding {
-            check,
             state: CheckState::Bad,
-            detail: abridged(&problems),
             advice: Some(advice.to_owned()),
+            ..Finding::ok(check, detail)
         }
     }
 }
@@ -104,54 +97,82 @@ fn abridged(found: &[String]) -> String {
     }
 }
 
-/// A check of the admin API's responses. The first argument is the check's name.
-type Check = fn(&'static str, &ClusterFacts) -> Finding;
+/// The checks that show findings of the health report, and always have a row. Even a warning makes them fail.
+const REPORTED_CHECKS: [&str; 6] = [
+    "open files",
+    "disks",
+    "versions",
+    "partitions",
+    "metadata",
+    "storage",
+];
 
 pub fn run_all(facts: &Facts) -> Vec<Finding> {
     let mut all = vec![brokers(facts), ports(facts), tls(facts), addresses(facts)];
-    let admin_api_checks: [(&'static str, Check); 7] = [
-        ("clocks", clocks),
-        ("open files", open_files),
-        ("disks", disks),
-        ("versions", versions),
-        ("partitions", partitions),
-        ("metadata", metadata),
-        ("storage", storage),
-    ];
-    all.extend(admin_api_checks.map(|(name, check)| match &facts.cluster {
-        Ok(cluster) => check(name, cluster),
-        Err(_) if facts.access_denied => {
-            Finding::unknown(name, "access to the admin API was denied")
+    let Ok(cluster) = &facts.cluster else {
+        let why = match facts.access_denied {
+            true => "access to the admin API was denied",
+            false => "the admin API is unreachable",
+        };
+        let checks = ["clocks"].into_iter().chain(REPORTED_CHECKS);
+        all.extend(checks.map(|check| Finding::unknown(check, why)));
+        return all;
+    };
+    all.push(clocks("clocks", cluster));
+    all.extend(REPORTED_CHECKS.map(|check| reported_check(check, cluster)));
+    for finding in &cluster.health.findings {
+        let check = check_of(finding);
+        if check != "brokers" && !REPORTED_CHECKS.contains(&check) {
+            let state = match finding.is_unhealthy() {
+                true => CheckState::Bad,
+                false => CheckState::Warn,
+            };
+            let (details, advice) = (finding.details.clone(), finding.advice());
+            let row = Finding::from_problems(check, details, &advice, String::new());
+            all.push(Finding { state, ..row });
         }
-        Err(_) => Finding::unknown(name, "the admin API is unreachable"),
-    }));
-    all.extend(facts.cluster.as_ref().ok().and_then(stale_seeds));
+    }
     all
 }
 
-/// Only a new cluster needs all its seeds, so this is a warning, and absent otherwise.
-fn stale_seeds(cluster: &ClusterFacts) -> Option<Finding> {
-    const ADVICE: &str = "remove it from node.seeds (--seed) in each broker's configuration, or no cluster could form after \
-         a total loss. The warning ends when those brokers restart";
-    let mut brokers: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (broker, vitals) in vitals(cluster) {
-        for seed in &vitals.stale_seeds {
-            brokers.entry(seed).or_default().push(broker);
+/// Several checks of `logctl cluster health` share one here.
+fn check_of(finding: &api::Finding) -> &str {
+    match finding.check.as_str() {
+        "ports" => "brokers",
+        "leaders" | "replicas" | "writes" | "files" | "copies" | "failover" | "catch-up" => {
+            "partitions"
         }
+        "racks" | "internal" | "decommission" => "placement",
+        other => other,
     }
-    let found = brokers.iter().map(|(seed, brokers)| {
-        format!(
-            "{seed} is not a member, but a seed of brokers {}",
-            joined(brokers)
-        )
-    });
-    (!brokers.is_empty()).then(|| Finding {
-        state: CheckState::Warn,
-        ..Finding::from_problems("seeds", found.collect(), ADVICE, String::new())
-    })
 }
 
-/// Reports bootstrap addresses without a broker, and dead brokers.
+fn findings_of<'a>(cluster: &'a ClusterFacts, check: &str) -> Vec<&'a api::Finding> {
+    let findings = cluster.health.findings.iter();
+    findings.filter(|f| check_of(f) == check).collect()
+}
+
+/// Each finding is abridged by itself, so that a long one hides no other. The advice is that of the first.
+fn reported_check(check: &str, cluster: &ClusterFacts) -> Finding {
+    let findings = findings_of(cluster, check);
+    let Some(first) = findings.first() else {
+        let mut versions = cluster.brokers.iter().map(|broker| broker.version.as_str());
+        return match check {
+            "open files" | "disks" | "versions" | "storage" if !cluster.health.has_findings => {
+                Finding::unknown(check, UNREPORTED)
+            }
+            "versions" => Finding::ok(check, versions.find(|v| !v.is_empty()).unwrap_or("")),
+            _ => Finding::ok(check, ""),
+        };
+    };
+    let details = Vec::from_iter(findings.iter().map(|finding| abridged(&finding.details)));
+    match first.kind == FindingKind::TasksUnreported.info().name {
+        true => Finding::unknown(check, details.join("; ")),
+        false => Finding::bad(check, details.join("; "), &first.advice()),
+    }
+}
+
+/// Reports bootstrap addresses without a broker, and the report's findings about brokers and their ports.
 fn brokers(facts: &Facts) -> Finding {
     const ADVICE: &str = "start the stopped brokers, or list running ones in --brokers or LOGCTL_BROKERS. If a broker \
          is running, check the firewall and that its listener (kafka.addr) is not bound to loopback";
@@ -163,23 +184,16 @@ fn brokers(facts: &Facts) -> Finding {
             Endpoint::Unrecognized(why) => Some(format!("no broker at {address} ({why})")),
             _ => None,
         });
-    let mut found: Vec<String> = unreachable.collect();
-    let health = facts.cluster.as_ref().map(|cluster| &cluster.health);
-    if let Ok(health) = health
-        && !health.dead_brokers.is_empty()
-    {
-        found.push(format!("dead: {}", joined(&health.dead_brokers)));
-    }
-    let unreported = health.iter().flat_map(|health| &health.unreported_brokers);
-    found.extend(unreported.map(ToString::to_string));
-    let closed = health.iter().flat_map(|health| &health.closed_ports);
-    found.extend(closed.map(ToString::to_string));
-    match (facts.kafka(), found.is_empty()) {
-        (None, true) => Finding::unknown("brokers", "not a Kafka listener"),
-        _ => {
-            let brokers = facts.kafka().map_or(0, |kafka| kafka.brokers.len());
-            Finding::from_problems("brokers", found, ADVICE, count(brokers as u64, "broker"))
-        }
+    let unreachable: Vec<String> = unreachable.collect();
+    let reported = facts.cluster.iter();
+    let reported = Vec::from_iter(reported.flat_map(|cluster| findings_of(cluster, "brokers")));
+    let mut details = Vec::from_iter((!unreachable.is_empty()).then(|| abridged(&unreachable)));
+    details.extend(reported.iter().map(|finding| abridged(&finding.details)));
+    match (reported.first(), facts.kafka()) {
+        (Some(first), _) => Finding::bad("brokers", details.join("; "), &first.advice()),
+        _ if !details.is_empty() => Finding::bad("brokers", details.join("; "), ADVICE),
+        (None, Some(kafka)) => Finding::ok("brokers", count(kafka.brokers.len() as u64, "broker")),
+        (None, None) => Finding::unknown("brokers", "not a Kafka listener"),
     }
 }
 
@@ -272,14 +286,9 @@ fn addresses(facts: &Facts) -> Finding {
     Finding::from_problems("addresses", wrong, ADVICE, String::new())
 }
 
-fn vitals(cluster: &ClusterFacts) -> impl Iterator<Item = (i32, &api::Vitals)> {
-    let brokers = cluster.brokers.iter();
-    brokers.filter_map(|broker| Some((broker.node_id, broker.vitals.as_ref()?)))
-}
-
 const UNREPORTED: &str = "no broker reported this";
 
-fn clocks(check: &'static str, cluster: &ClusterFacts) -> Finding {
+fn clocks(check: &str, cluster: &ClusterFacts) -> Finding {
     const ADVICE: &str = "synchronize all clocks with an NTP service such as chrony or systemd-timesyncd. Retention \
          and offset lookups by time depend on record timestamps";
     let Some(here) = cluster.clock_ahead_ms else {
@@ -297,131 +306,6 @@ fn clocks(check: &'static str, cluster: &ClusterFacts) -> Finding {
         (skew > CLOCK_SKEW_MAX).then_some(problem)
     });
     Finding::from_problems(check, clocks.collect(), ADVICE, String::new())
-}
-
-fn open_files(check: &'static str, cluster: &ClusterFacts) -> Finding {
-    const ADVICE: &str = "raise the limit of the broker's process and restart it: LimitNOFILE= in its systemd unit, \
-                          ulimit -n in a shell, --ulimit nofile= for containers; 100000 is plenty";
-    if vitals(cluster).next().is_none() {
-        return Finding::unknown(check, UNREPORTED);
-    }
-    let few = vitals(cluster).filter_map(|(broker, vitals)| {
-        let (open, max) = (vitals.open_files.unwrap_or(0), vitals.open_files_max?);
-        let is_low = max < OPEN_FILES_MIN || open as f64 > max as f64 * OPEN_FILES_SHARE_MAX;
-        is_low.then(|| format!("broker {broker} has {open} open files, with a limit of {max}"))
-    });
-    Finding::from_problems(check, few.collect(), ADVICE, String::new())
-}
-
-fn disks(check: &'static str, cluster: &ClusterFacts) -> Finding {
-    const ADVICE: &str = "shorten the retention of large topics, delete topics or enlarge the disk. A broker with a \
-         nearly full disk rejects produce requests, and recovers automatically when space is freed";
-    const SLOW_ADVICE: &str = "check the device for errors and for other programs' I/O; `logctl top` shows the flush time";
-    let mut low: BTreeMap<i32, String> = BTreeMap::new();
-    for (broker, vitals) in vitals(cluster) {
-        let (free, total) = (
-            vitals.disk_free_bytes as f64,
-            vitals.disk_total_bytes as f64,
-        );
-        if free < total * DISK_SHARE_MIN {
-            let percent = free / total * 100.0;
-            low.insert(broker, format!("broker {broker} has {percent:.0} % left"));
-        }
-    }
-    let (alarms, alarmed) = (&cluster.disk_alarms, &cluster.health.slow_disks);
-    let only_slow = low.is_empty() && alarmed.iter().all(|broker| alarms.slow.contains(broker));
-    let advice = if only_slow { SLOW_ADVICE } else { ADVICE };
-    low.retain(|broker, _| alarms.full.iter().all(|disk| disk.node_id != *broker));
-    let described = alarmed.iter().map(|broker| alarms.describe(*broker));
-    let found: Vec<String> = described.chain(low.into_values()).collect();
-    if found.is_empty() && vitals(cluster).next().is_none() {
-        return Finding::unknown(check, UNREPORTED);
-    }
-    Finding::from_problems(check, found, advice, String::new())
-}
-
-fn versions(check: &'static str, cluster: &ClusterFacts) -> Finding {
-    const ADVICE: &str = "finish the rolling upgrade: new features become available when every broker supports them \
-         (docs/upgrading.md)";
-    let mut versions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for broker in cluster.brokers.iter().filter(|b| !b.version.is_empty()) {
-        let same = versions.entry(&broker.version).or_default();
-        same.push(broker.node_id);
-    }
-    if versions.len() < 2 {
-        let version = versions.into_keys().next().unwrap_or_default();
-        return Finding::ok(check, version);
-    }
-    let versions = versions.iter();
-    let each = versions.map(|(version, brokers)| format!("{version} on {}", joined(brokers)));
-    Finding::from_problems(check, each.collect(), ADVICE, String::new())
-}
-
-fn partitions(check: &'static str, cluster: &ClusterFacts) -> Finding {
-    const ADVICE: &str = "restart dead brokers first. `logctl cluster health` lists the offline and under-replicated \
-         partitions; use `logctl partition recover` if a majority of a partition's replicas is \
-         permanently lost";
-    let health = &cluster.health;
-    let example = |names: &[api::PartitionName]| {
-        let first = names.first();
-        first.map_or(String::new(), |n| format!("{}/{}", n.topic, n.partition))
-    };
-    let mut found = Vec::new();
-    for (names, what) in [
-        (&health.leaderless, "without a leader"),
-        (&health.under_replicated, "under-replicated"),
-    ] {
-        if !names.is_empty() {
-            let many = count(names.len() as u64, "partition");
-            found.push(format!("{many} {what}, such as {}", example(names)));
-        }
-    }
-    if let Some(failed) = health.failed.first() {
-        let name = format!("{}/{}", failed.topic, failed.partition);
-        let (node, why) = (failed.node_id, &failed.why);
-        found.push(match failed.stalled() {
-            true => format!("{name} on broker {node} is {why}"),
-            false => format!("{name} failed on broker {node}: {why}"),
-        });
-    }
-    Finding::from_problems(check, found, ADVICE, String::new())
-}
-
-fn metadata(check: &'static str, cluster: &ClusterFacts) -> Finding {
-    const ADVICE: &str = "start the brokers that `logctl cluster quorum` shows as voters: without a majority there is \
-         no controller, so topics and configs cannot be changed. If they are permanently lost, see \
-         docs/disaster-recovery.md";
-    let mut found = Vec::new();
-    if cluster.health.metadata_leaderless {
-        found.push("no majority of the voters is up".to_owned());
-    } else if let missing @ 1.. = cluster.health.metadata_voters_missing {
-        found.push(format!("{} missing", count(missing.into(), "voter")));
-    }
-    Finding::from_problems(check, found, ADVICE, String::new())
-}
-
-fn storage(check: &'static str, cluster: &ClusterFacts) -> Finding {
-    const ADVICE: &str = "disks keep filling while these tasks are blocked; docs/full-disk.md#blocked-tasks has a \
-         remedy for each cause";
-    let Some(blocked) = &cluster.blocked else {
-        return Finding::unknown(check, "the broker did not respond");
-    };
-    if blocked.tasks.is_empty() && !blocked.unreported_brokers.is_empty() {
-        let brokers = joined(&blocked.unreported_brokers);
-        return Finding::unknown(check, format!("no response: broker {brokers}"));
-    }
-    // Only the first few are shown, so whole disks come first.
-    let mut tasks: Vec<_> = blocked.tasks.iter().collect();
-    tasks.sort_by_key(|blocked| blocked.partition.is_some());
-    let found = tasks.into_iter().map(|blocked| {
-        let subject = match &blocked.partition {
-            Some(name) => format!("{} of {}/{}", blocked.task, name.topic, name.partition),
-            None => blocked.task.clone(),
-        };
-        let (node, cause, detail) = (blocked.node_id, &blocked.cause, &blocked.detail);
-        format!("{subject} blocked on broker {node} ({cause}): {detail}")
-    });
-    Finding::from_problems(check, found.collect(), ADVICE, String::new())
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ use logd_proto::rpc::admin as api;
 use tokio::task::JoinSet;
 
 use super::probe;
-use crate::disk_alarms::{self, DiskAlarms};
 use crate::operator::OperatorClient;
 
 /// What listens at an address.
@@ -45,9 +44,6 @@ pub struct KafkaMetadata {
 pub struct ClusterFacts {
     pub brokers: Vec<api::Broker>,
     pub health: api::HealthResponse,
-    pub disk_alarms: DiskAlarms,
-    /// Absent if the broker did not respond.
-    pub blocked: Option<api::ListBlockedTasksResponse>,
     /// How far the clock of the broker that answers is ahead of this machine's.
     pub clock_ahead_ms: Option<i64>,
 }
@@ -75,10 +71,8 @@ impl Facts {
 }
 
 pub async fn gather(context: &Context, operator: OperatorClient, timeout: Duration) -> Facts {
-    let (mut facts, cluster) = tokio::join!(
-        probe_kafka_listeners(context, timeout),
-        cluster(context, operator)
-    );
+    let (mut facts, cluster) =
+        tokio::join!(probe_kafka_listeners(context, timeout), cluster(operator));
     if let Err(
         failure @ Failure::Reported {
             hint: Some(hint), ..
@@ -142,7 +136,7 @@ async fn probe_all(
     probes.join_all().await.into_iter().collect()
 }
 
-async fn cluster(context: &Context, mut operator: OperatorClient) -> Result<ClusterFacts, Failure> {
+async fn cluster(mut operator: OperatorClient) -> Result<ClusterFacts, Failure> {
     // The clock is not read in the first request, because the time to connect would be mistaken for
     // clock skew.
     let brokers = operator.cluster().await?.brokers;
@@ -153,15 +147,8 @@ async fn cluster(context: &Context, mut operator: OperatorClient) -> Result<Clus
     });
     let vitals = response.await?.vitals;
     let midpoint_ms = before + (now_ms() - before) / 2;
-    let blocked = operator.call_admin("blocked tasks", |mut client| async move {
-        let request = api::ListBlockedTasksRequest { local: false };
-        client.list_blocked_tasks(request).await
-    });
-    let blocked = blocked.await.ok();
     Ok(ClusterFacts {
-        blocked,
         brokers,
-        disk_alarms: disk_alarms::fetch(context, &mut operator, &health.slow_disks).await,
         health,
         clock_ahead_ms: vitals.map(|vitals| vitals.clock_ms - midpoint_ms),
     })

@@ -3,7 +3,8 @@
 //! The command changes nothing. It exits with 0 if it finds no problem, and with 6 if it finds one
 //! or no broker responds. A check that could not be made is `unknown`, not `ok`.
 //!
-//! Problems inside a cluster that looks healthy, such as slow requests, are left to the metrics.
+//! It shows the broker's health report, and adds the checks that need the client's side. Problems inside a cluster that looks
+//! healthy, such as slow requests, are left to the metrics.
 
 mod checks;
 mod facts;
@@ -18,10 +19,7 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Printable, Table};
 use serde::Serialize;
 
-use crate::backup::health::RemoteHealth;
-use crate::mirror::health::MirrorHealth;
 use crate::operator::{OperatorClient, RpcOptions};
-use crate::placement;
 
 /// A broker that takes longer to respond is reported.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,14 +35,14 @@ impl Printable for Diagnosis {
         let mut table = Table::new(&["CHECK", "STATE", "DETAIL"]);
         for found in &self.checks {
             table.row([
-                found.check.to_owned(),
+                found.check.clone(),
                 found.state.name().to_owned(),
                 found.detail.clone(),
             ]);
         }
         let mut text = table.render();
         let advised = self.checks.iter();
-        let advised = advised.filter_map(|found| Some((found.check, found.advice.as_ref()?)));
+        let advised = advised.filter_map(|found| Some((&found.check, found.advice.as_ref()?)));
         for (check, advice) in advised {
             text.push_str(&format!("\nadvice for {check}: {advice}\n"));
         }
@@ -56,45 +54,12 @@ impl Printable for Diagnosis {
     }
 }
 
-/// The first problem of the backup, and that of the mirrors.
-async fn copy_warnings(operator: &mut OperatorClient) -> Vec<Finding> {
-    let remote = RemoteHealth::fetch(operator).await.map(|r| r.warnings);
-    let mirrors = MirrorHealth::fetch(operator).await.map(|m| m.warnings);
-    let all = [("remote", "backup", remote), ("mirrors", "mirror", mirrors)];
-    let findings = all.into_iter().filter_map(|(check, command, warnings)| {
-        Some(Finding {
-            check,
-            state: CheckState::Warn,
-            detail: warnings?.into_iter().next()?,
-            advice: Some(format!("`logctl {command} status` shows all problems")),
-        })
-    });
-    findings.collect()
-}
-
-/// Each text includes its remedy.
-async fn placement_warnings(operator: &mut OperatorClient) -> Vec<Finding> {
-    let rows = placement::summarize(&placement::fetch(operator).await);
-    let findings = rows.into_iter().map(|(_, detail)| Finding {
-        check: "placement",
-        state: CheckState::Warn,
-        detail,
-        advice: None,
-    });
-    findings.collect()
-}
-
 pub async fn run(context: &Context, rpc: RpcOptions) -> Result<Exit, Failure> {
     let timeout = context.timeout_or(PROBE_TIMEOUT);
-    let facts = facts::gather(context, OperatorClient::new(context, rpc.clone()), timeout).await;
+    let facts = facts::gather(context, OperatorClient::new(context, rpc), timeout).await;
     let mut checks = checks::run_all(&facts);
     if facts.kafka().is_some() {
         checks.extend(services::check(context, &facts, timeout).await);
-    }
-    if facts.cluster.is_ok() {
-        let mut operator = OperatorClient::new(context, rpc);
-        checks.extend(placement_warnings(&mut operator).await);
-        checks.extend(copy_warnings(&mut operator).await);
     }
     let healthy = checks.iter().all(|found| found.state != CheckState::Bad);
     context.out.show(&Diagnosis { healthy, checks })?;
@@ -110,8 +75,8 @@ mod tests {
 
     #[test]
     fn advice_stands_below_the_table() {
-        let found = |check, state, detail: &str, advice: Option<&str>| Finding {
-            check,
+        let found = |check: &str, state, detail: &str, advice: Option<&str>| Finding {
+            check: check.to_owned(),
             state,
             detail: detail.to_owned(),
             advice: advice.map(str::to_owned),

@@ -74,13 +74,8 @@ async fn step(operator: &mut OperatorClient, release: &Release) -> Result<PollSt
         "{} in progress",
         count(cluster.moving.into(), "move")
     ));
-    let warnings = placement::fetch(operator).await.into_iter();
-    let obstacles = warnings.filter(|warning| {
-        surplus
-            .iter()
-            .any(|broker| warning.node == Some(broker.node_id))
-    });
-    progress.extend(obstacles.map(|warning| warning.detail));
+    let is_surplus = |node| surplus.iter().any(|broker| broker.node_id == node);
+    progress.extend(placement::decommission_obstacles(operator, is_surplus).await);
     let progress = catch_up::with_progress(operator, progress.join("; "), |_| true);
     Ok(PollStatus::Pending(progress.await))
 }

@@ -173,7 +173,7 @@ impl Serialize for MirrorChangeReport<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let topics = self.topics.iter().map(|topic| {
             let mut json = model::topic_json(topic);
-            json["previous_state"] = model::state(topic).into();
+            json["previous_state"] = topic.state_name().into();
             json["state"] = self.new_state(topic).into();
             json
         });
@@ -186,7 +186,7 @@ impl Printable for MirrorChangeReport<'_> {
     fn table(&self) -> String {
         let mut table = Table::new(&["TOPIC", "WAS", "STATE", ">LAG", ">TIME-LAG"]);
         for topic in &self.topics {
-            let (old, new) = (model::state(topic), self.new_state(topic).to_owned());
+            let (old, new) = (topic.state_name(), self.new_state(topic).to_owned());
             let [records, time] = MirrorLag::of_topic(topic).cells();
             table.row([topic.name.clone(), old, new, records, time]);
         }

@@ -1,7 +1,6 @@
 //! `logctl mirror`: links that copy topics from another cluster. Only the brokers connect to the source.
 
 mod change;
-pub mod health;
 mod link;
 mod model;
 mod request;

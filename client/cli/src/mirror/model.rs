@@ -5,17 +5,6 @@ use logd_proto::completeness::mirror::{Obstacle, link_obstacles};
 use logd_proto::rpc::mirror::{self as api, TopicState};
 use serde_json::Value;
 
-pub fn name(link: &api::LinkStatus) -> &str {
-    link.spec.as_ref().map_or("", |spec| &spec.name)
-}
-
-pub fn state(topic: &api::TopicStatus) -> String {
-    let state = TopicState::try_from(topic.state);
-    state
-        .map_or("unknown", |state| state.as_str_name())
-        .to_lowercase()
-}
-
 pub fn is_promoted(topic: &api::TopicStatus) -> bool {
     topic.state() == TopicState::Promoted
 }
@@ -87,14 +76,6 @@ pub fn seconds(ms: i64) -> String {
     format!("{:#}", jiff::SignedDuration::from_secs(ms / 1000))
 }
 
-/// An obstacle's text without its subject, for a table row that already names it.
-pub fn detail(obstacle: &Obstacle) -> String {
-    match obstacle.partition {
-        Some(partition) => format!("partition {partition}: {}", obstacle.message),
-        None => obstacle.message.clone(),
-    }
-}
-
 pub fn obstacles_json(obstacles: &[Obstacle]) -> Value {
     let all = obstacles.iter().map(|obstacle| {
         let mut json = json_fields!(obstacle; subject, partition, message);
@@ -120,7 +101,7 @@ pub fn topic_json(topic: &api::TopicStatus) -> Value {
         json
     });
     let mut json = json_fields!(topic; name, error, stranded_records);
-    json["state"] = state(topic).into();
+    json["state"] = topic.state_name().into();
     json["lag_records"] = MirrorLag::of_topic(topic).records.into();
     json["partitions"] = partitions.collect();
     json

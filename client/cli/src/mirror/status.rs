@@ -116,9 +116,9 @@ fn topics(link: &api::LinkStatus, worst: &BTreeMap<String, Obstacle>) -> Table {
             true => Default::default(),
             false => MirrorLag::of_topic(topic).cells(),
         };
-        let (name, state) = (topic.name.clone(), model::state(topic));
+        let (name, state) = (topic.name.clone(), topic.state_name());
         let partitions = topic.partitions.len().to_string();
-        let problem = or_dash(worst.get(&format!("topic {name}")).map(model::detail));
+        let problem = or_dash(worst.get(&format!("topic {name}")).map(Obstacle::detail));
         table.row([name, state, partitions, records, time, problem]);
     }
     table

@@ -29,8 +29,8 @@ impl TopicMirror {
         links.await.ok()?.ok()?.iter().find_map(|link| {
             let topic = link.topics.iter().find(|topic| topic.name == info.name)?;
             (!model::is_promoted(topic)).then(|| Self {
-                link: model::name(link).to_owned(),
-                state: model::state(topic),
+                link: link.name().to_owned(),
+                state: topic.state_name(),
             })
         })
     }

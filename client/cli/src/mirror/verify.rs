@@ -119,7 +119,7 @@ impl Printable for Verification {
             obstacles.row([
                 obstacle.subject.clone(),
                 obstacle.kind.name().to_owned(),
-                model::detail(obstacle),
+                obstacle.detail(),
             ]);
         }
         status::render([table, differences, obstacles])

@@ -158,7 +158,7 @@ pub(super) async fn decommission(
     });
     call.await?;
     if !options.watch {
-        for obstacle in decommission_obstacles(operator, node_id).await {
+        for obstacle in placement::decommission_obstacles(operator, |node| node == node_id).await {
             context.out.warn(&obstacle);
         }
         return show(context, node_id, "decommissioning");
@@ -174,18 +174,12 @@ pub(super) async fn decommission(
             count(left.replicas.into(), "replica"),
             count(moving.into(), "move")
         )];
-        progress.extend(decommission_obstacles(operator, node_id).await);
+        progress.extend(placement::decommission_obstacles(operator, |node| node == node_id).await);
         let line = catch_up::with_progress(operator, progress.join("; "), |_| true).await;
         Ok(PollStatus::Pending(line))
     })
     .await?;
     show(context, node_id, "decommissioned")
-}
-
-async fn decommission_obstacles(operator: &mut OperatorClient, node_id: i32) -> Vec<String> {
-    let warnings = placement::fetch(operator).await.into_iter();
-    let own = warnings.filter(|warning| warning.node == Some(node_id));
-    own.map(|warning| warning.detail).collect()
 }
 
 async fn watch(

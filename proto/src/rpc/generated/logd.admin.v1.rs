@@ -104,6 +104,9 @@ pub struct DescribeBrokerResponse {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "6")]
     pub vitals: ::core::option::Option<Vitals>,
+    /// Its `storage.reserve_bytes`.
+    #[prost(uint64, optional, tag = "7")]
+    pub reserve_bytes: ::core::option::Option<u64>,
     /// It does not serve clients yet.
     #[prost(bool, tag = "100")]
     pub starting: bool,
@@ -350,12 +353,92 @@ pub struct HealthResponse {
     /// fewer.
     #[prost(uint32, tag = "9")]
     pub metadata_voters_missing: u32,
+    /// At most one of each kind, in the order in which an operator should read them.
+    #[prost(message, repeated, tag = "10")]
+    pub findings: ::prost::alloc::vec::Vec<Finding>,
+    /// False for a broker of 0.1.5, which sends none of the fields from 10 to 18.
+    #[prost(bool, tag = "11")]
+    pub has_findings: bool,
+    /// Those of `slow_disks` whose cause is known.
+    #[prost(message, repeated, tag = "12")]
+    pub disk_alarms: ::prost::alloc::vec::Vec<DiskAlarm>,
+    #[prost(message, repeated, tag = "13")]
+    pub failovers: ::prost::alloc::vec::Vec<FailoverReplica>,
+    #[prost(message, repeated, tag = "14")]
+    pub blocked_copies: ::prost::alloc::vec::Vec<CopyProgress>,
+    #[prost(message, repeated, tag = "15")]
+    pub placement: ::prost::alloc::vec::Vec<PlacementProblem>,
+    #[prost(string, repeated, tag = "16")]
+    pub restoring_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent without a bucket.
+    #[prost(message, optional, tag = "17")]
+    pub remote: ::core::option::Option<RemoteHealth>,
+    /// Absent without a link.
+    #[prost(message, optional, tag = "18")]
+    pub mirrors: ::core::option::Option<MirrorHealth>,
     /// Live brokers that are starting or did not respond. They make the cluster unhealthy.
     #[prost(message, repeated, tag = "100")]
     pub unreported_brokers: ::prost::alloc::vec::Vec<UnreportedBroker>,
     /// They make the cluster unhealthy too.
     #[prost(message, repeated, tag = "101")]
     pub closed_ports: ::prost::alloc::vec::Vec<ClosedPort>,
+}
+/// One kind of problem, with everything that it affects.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Finding {
+    /// Later releases may add kinds, so a program must be able to show one that it does not know.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(enumeration = "Severity", tag = "2")]
+    pub severity: i32,
+    /// The row of `logctl cluster health` that shows it.
+    #[prost(string, tag = "3")]
+    pub check: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub title: ::prost::alloc::string::String,
+    /// How many brokers, partitions, topics or tasks are affected.
+    #[prost(uint32, tag = "5")]
+    pub count: u32,
+    /// At most 1,000.
+    #[prost(string, repeated, tag = "6")]
+    pub details: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "7")]
+    pub remedy: ::prost::alloc::string::String,
+    /// A command that shows more; empty if there is none.
+    #[prost(string, tag = "8")]
+    pub command: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskAlarm {
+    #[prost(int32, tag = "1")]
+    pub node_id: i32,
+    /// Otherwise the disk is slow.
+    #[prost(bool, tag = "2")]
+    pub is_full: bool,
+    #[prost(uint64, tag = "3")]
+    pub free_bytes: u64,
+    /// Absent if the broker did not respond.
+    #[prost(uint64, optional, tag = "4")]
+    pub reserve_bytes: ::core::option::Option<u64>,
+}
+/// Sizes and lag cover the uploaded partitions whose leaders responded.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoteHealth {
+    #[prost(uint64, tag = "1")]
+    pub local_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub remote_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub lag_bytes: u64,
+    #[prost(int64, tag = "4")]
+    pub lag_ms: i64,
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MirrorHealth {
+    #[prost(string, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListFailoversRequest {
@@ -971,6 +1054,38 @@ pub struct ClosedPort {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum Severity {
+    /// The cluster is unhealthy, because it tolerates fewer failures. An unknown severity counts as this one.
+    Error = 0,
+    /// The cluster is healthy, but needs attention.
+    Warning = 1,
+    /// The cluster is unhealthy, and requests fail or replicas have stopped.
+    Critical = 2,
+}
+impl Severity {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Error => "SEVERITY_ERROR",
+            Self::Warning => "SEVERITY_WARNING",
+            Self::Critical => "SEVERITY_CRITICAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SEVERITY_ERROR" => Some(Self::Error),
+            "SEVERITY_WARNING" => Some(Self::Warning),
+            "SEVERITY_CRITICAL" => Some(Self::Critical),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum UserImportAction {
     Refuse = 0,
     Create = 1,
@@ -1171,6 +1286,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "ListPartitions"));
             self.inner.unary(req, path, codec).await
         }
+        /// The cluster's health report: its problems as findings, and the lists from which they were derived.
         pub async fn health(
             &mut self,
             request: impl tonic::IntoRequest<super::HealthRequest>,
@@ -1292,7 +1408,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "ListCopies"));
             self.inner.unary(req, path, codec).await
         }
-        /// Needlessly fragile replica placements, and decommissionings that cannot proceed. They do not affect `Health`.
+        /// Needlessly fragile replica placements, and decommissionings that cannot proceed.
         pub async fn list_placement_problems(
             &mut self,
             request: impl tonic::IntoRequest<super::ListPlacementProblemsRequest>,
@@ -1852,6 +1968,7 @@ pub mod admin_server {
             tonic::Response<super::ListPartitionsResponse>,
             tonic::Status,
         >;
+        /// The cluster's health report: its problems as findings, and the lists from which they were derived.
         async fn health(
             &self,
             request: tonic::Request<super::HealthRequest>,
@@ -1888,7 +2005,7 @@ pub mod admin_server {
             tonic::Response<super::ListCopiesResponse>,
             tonic::Status,
         >;
-        /// Needlessly fragile replica placements, and decommissionings that cannot proceed. They do not affect `Health`.
+        /// Needlessly fragile replica placements, and decommissionings that cannot proceed.
         async fn list_placement_problems(
             &self,
             request: tonic::Request<super::ListPlacementProblemsRequest>,

@@ -2,22 +2,15 @@
 
 use super::super::facts::KafkaMetadata;
 use super::*;
-
-const GIB: u64 = 1 << 30;
+use logd_proto::health::{add_findings_for_0_1_5, replication_findings};
+use std::collections::BTreeMap;
 
 fn broker(node_id: i32) -> api::Broker {
     api::Broker {
         node_id,
         alive: true,
         version: "0.1.0".into(),
-        vitals: Some(api::Vitals {
-            clock_ms: 1,
-            disk_free_bytes: 50 * GIB,
-            disk_total_bytes: 100 * GIB,
-            open_files: Some(100),
-            open_files_max: Some(100_000),
-            ..api::Vitals::default()
-        }),
+        vitals: Some(api::Vitals::default()),
         clock_ahead_ms: Some(0),
         ..api::Broker::default()
     }
@@ -36,8 +29,10 @@ fn healthy_facts() -> Facts {
     let cluster = ClusterFacts {
         brokers: vec![broker(1), broker(2)],
         clock_ahead_ms: Some(20),
-        blocked: Some(api::ListBlockedTasksResponse::default()),
-        ..ClusterFacts::default()
+        health: api::HealthResponse {
+            has_findings: true,
+            ..api::HealthResponse::default()
+        },
     };
     Facts {
         bootstrap: vec![("a:9092".into(), kafka.clone())],
@@ -51,13 +46,20 @@ fn healthy_facts() -> Facts {
 }
 
 /// Applies a change to healthy facts, and returns the findings that are not ok.
-fn findings_after(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, CheckState, String)> {
+fn findings_after(change: impl FnOnce(&mut Facts)) -> Vec<(String, CheckState, String)> {
     let mut facts = healthy_facts();
     change(&mut facts);
+    if let Ok(ClusterFacts { health, .. }) = &mut facts.cluster {
+        match health.has_findings {
+            true => health.add_findings(replication_findings(health)),
+            false => add_findings_for_0_1_5(health),
+        }
+    }
     let all = run_all(&facts);
-    assert_eq!(all.len(), 11);
+    assert_eq!(all.iter().filter(|row| row.check != "report").count(), 11);
     for finding in &all {
-        assert_eq!(finding.advice.is_some(), finding.state == CheckState::Bad);
+        let is_problem = matches!(finding.state, CheckState::Bad | CheckState::Warn);
+        assert_eq!(finding.advice.is_some(), is_problem);
     }
     let all = all
         .into_iter()
@@ -65,12 +67,12 @@ fn findings_after(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, CheckSt
     all.map(|f| (f.check, f.state, f.detail)).collect()
 }
 
-fn in_cluster(change: impl FnOnce(&mut ClusterFacts)) -> Vec<(&'static str, CheckState, String)> {
+fn in_cluster(change: impl FnOnce(&mut ClusterFacts)) -> Vec<(String, CheckState, String)> {
     findings_after(|facts| change(facts.cluster.as_mut().unwrap()))
 }
 
-fn bad(check: &'static str, detail: &str) -> Vec<(&'static str, CheckState, String)> {
-    vec![(check, CheckState::Bad, detail.to_owned())]
+fn bad(check: &str, detail: &str) -> Vec<(String, CheckState, String)> {
+    vec![(check.to_owned(), CheckState::Bad, detail.to_owned())]
 }
 
 fn vitals_of(cluster: &mut ClusterFacts) -> &mut api::Vitals {
@@ -180,49 +182,7 @@ fn clocks_that_differ() {
 }
 
 #[test]
-fn too_few_open_files() {
-    let low = in_cluster(|cluster| vitals_of(cluster).open_files_max = Some(1024));
-    assert_eq!(
-        low,
-        bad(
-            "open files",
-            "broker 2 has 100 open files, with a limit of 1024"
-        )
-    );
-    let used = in_cluster(|cluster| vitals_of(cluster).open_files = Some(95_000));
-    assert_eq!(used[0].0, "open files");
-    let unlimited = in_cluster(|cluster| vitals_of(cluster).open_files_max = None);
-    assert_eq!(unlimited, []);
-}
-
-#[test]
-fn a_disk_nearly_full() {
-    let low = in_cluster(|cluster| vitals_of(cluster).disk_free_bytes = 5 * GIB);
-    assert_eq!(low, bad("disks", "broker 2 has 5 % left"));
-    let slow = in_cluster(|cluster| cluster.health.slow_disks = vec![1]);
-    assert_eq!(slow, bad("disks", "disk slow or full on broker 1"));
-}
-
-#[test]
-fn a_slow_disk_gets_no_advice_about_space() {
-    let mut cluster = ClusterFacts::default();
-    cluster.health.slow_disks = vec![1];
-    cluster.disk_alarms.slow = vec![1];
-    let finding = disks("disks", &cluster);
-    assert_eq!(finding.detail, "disk slow on broker 1");
-    assert!(finding.advice.unwrap().starts_with("check the device"));
-}
-
-#[test]
-fn brokers_of_different_versions() {
-    let two = in_cluster(|cluster| cluster.brokers[1].version = "0.2.0".into());
-    assert_eq!(two, bad("versions", "0.1.0 on 1; 0.2.0 on 2"));
-    let away = in_cluster(|cluster| cluster.brokers[1].version.clear());
-    assert_eq!(away, [], "one that does not answer has no version");
-}
-
-#[test]
-fn offline_and_under_replicated_partitions() {
+fn findings_about_partitions_share_a_row() {
     let name = |partition| api::PartitionName {
         topic: "t".into(),
         partition,
@@ -231,43 +191,45 @@ fn offline_and_under_replicated_partitions() {
         cluster.health.leaderless = vec![name(3)];
         cluster.health.under_replicated = vec![name(0), name(1)];
     });
-    let detail =
-        "1 partition without a leader, such as t/3; 2 partitions under-replicated, such as t/0";
+    let detail = "t/3 is offline; t/0, t/1 are under-replicated";
     assert_eq!(findings, bad("partitions", detail));
 }
 
 #[test]
-fn metadata_without_a_majority() {
-    let findings = in_cluster(|cluster| cluster.health.metadata_leaderless = true);
-    assert_eq!(findings, bad("metadata", "no majority of the voters is up"));
-    let few = in_cluster(|cluster| cluster.health.metadata_voters_missing = 2);
-    assert_eq!(few, bad("metadata", "2 voters missing"));
-}
-
-#[test]
-fn what_no_broker_reports_is_unknown() {
-    let older = in_cluster(|cluster| {
-        cluster.clock_ahead_ms = None;
-        for broker in &mut cluster.brokers {
-            (broker.vitals, broker.clock_ahead_ms) = (None, None);
-        }
-    });
-    let names: Vec<_> = older
-        .iter()
-        .map(|(name, state, _)| (*name, *state))
-        .collect();
-    let unknown = ["clocks", "open files", "disks"].map(|name| (name, CheckState::Unknown));
-    assert_eq!(names, unknown);
-}
-
-#[test]
-fn storage_is_unknown_while_a_broker_does_not_report() {
-    let partial = api::ListBlockedTasksResponse {
-        tasks: Vec::new(),
-        unreported_brokers: vec![2],
-    };
-    for blocked in [None, Some(partial)] {
-        let found = in_cluster(|cluster| cluster.blocked = blocked);
-        assert!(matches!(found[..], [("storage", CheckState::Unknown, _)]));
+fn every_kind_of_finding_is_shown() {
+    const ONLY_WARNED_OF: [&str; 5] = ["seeds", "placement", "remote", "mirrors", "report"];
+    for kind in FindingKind::ALL {
+        let mut facts = healthy_facts();
+        let finding = kind.finding("Title", vec!["the detail".into()], "the remedy");
+        facts.cluster.as_mut().unwrap().health.add_findings(finding);
+        let mut rows = run_all(&facts);
+        rows.retain(|row| row.state != CheckState::Ok);
+        assert_eq!((rows.len(), rows[0].detail.as_str()), (1, "the detail"));
+        let expected = match kind {
+            FindingKind::TasksUnreported => CheckState::Unknown,
+            _ if ONLY_WARNED_OF.contains(&rows[0].check.as_str()) => CheckState::Warn,
+            _ => CheckState::Bad,
+        };
+        assert_eq!(rows[0].state, expected, "{kind:?}");
     }
+}
+
+#[test]
+fn what_a_broker_of_0_1_5_does_not_report_is_unknown() {
+    let rows = in_cluster(|cluster| {
+        cluster.health.has_findings = false;
+        cluster.health.dead_brokers = vec![2];
+    });
+    let states = rows
+        .iter()
+        .map(|(check, state, _)| (check.as_str(), *state));
+    let expected = [
+        ("brokers", CheckState::Bad),
+        ("open files", CheckState::Unknown),
+        ("disks", CheckState::Unknown),
+        ("versions", CheckState::Unknown),
+        ("storage", CheckState::Unknown),
+        ("report", CheckState::Warn),
+    ];
+    assert_eq!(Vec::from_iter(states), expected);
 }
