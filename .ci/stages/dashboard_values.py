@@ -30,6 +30,7 @@ COMMITTED = {f"group-{n}": 10 * n for n in range(5)}
 TIMEOUT = 60
 DAY_SECONDS = 86_400
 HEALTHY, WARNING, CRITICAL = range(3)
+WORST_ALERT = '2 * group(ALERTS{alertstate="firing",severity="critical"}) or group(ALERTS{alertstate="firing"}) or vector(0)'
 
 Partition = tuple[str, int]
 
@@ -122,11 +123,12 @@ class Scenario:
         offline = len(self.replicas) - len(online)
         under_replicated = sum(not self.live.issuperset(self.replicas[p]) for p in online)
         quorum = 2 * len(self.live) > BROKERS
+        health = CRITICAL if offline or not quorum else WARNING if under_replicated else HEALTHY
         panels = {
             "Brokers up": len(self.live),
             "Brokers ready": len(self.live),
             "Controller": int(quorum),
-            "Health": CRITICAL if offline or not quorum else WARNING if under_replicated else HEALTHY,
+            f"({self.queries['Health']}) - clamp_min({WORST_ALERT}, {health})": 0,
             "Online partitions": len(online),
             "Offline partitions": offline,
             "Under-replicated partitions": under_replicated,
@@ -217,6 +219,7 @@ class Scenario:
         self.live.update(killed)
         self.expect_availability()
         eventually({"LogdUncleanShutdown": {b.admin for b in killed}, "LogdDiskFailed": set()}, self.firing)
+        assert self.value("Health") != HEALTHY, "the panel says healthy while an alert fires"
         self.produce(("r1", 0))
         self.expect_exact_lag()
 

@@ -24,7 +24,7 @@ from harness.wire import Connection, batch
 from stages import dashboard_values
 
 # What Prometheus itself adds.
-OF_PROMETHEUS = {"up": set()}
+OF_PROMETHEUS = {"up": set(), "ALERTS": {"alertname", "alertstate", "severity"}}
 TARGET_LABELS = {"job", "instance"}
 # More than the traffic below needs at a time; one connection beyond it is refused, and counted.
 CONNECTIONS_MAX = 10
@@ -267,6 +267,8 @@ def check_services(report, prometheus, source):
     """The panels count mirrors, share groups, schemas and the bucket. Stops the mirror's source."""
     panels = dict(queries())
     [health] = (expression for where, expression in panels.items() if where.endswith(": Health A"))
+    # The test machine's own disk may be nearly full.
+    health = health.replace("logd_health_findings{", 'logd_health_findings{kind!="disk_low",')
 
     def expect(expression):
         until(30, expression, lambda: prometheus.query(expression), pause=0.5)
