@@ -199,8 +199,9 @@ impl World {
         }
         flip();
         // A simulated map is a copy, which would keep a flipped bit that no read has noticed.
-        if log.fenced().is_none() {
-            self.crash(broker);
+        match log.fenced() {
+            Some(_) => _ = self.corrupted.insert((broker, partition)),
+            None => self.crash(broker),
         }
     }
 

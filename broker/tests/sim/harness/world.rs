@@ -21,7 +21,7 @@ use crate::invariants::Invariants;
 use crate::workloads::producer::Producer;
 use crate::workloads::reader::Reader;
 use logd::cluster::{ClusterState, TopicRecord};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const CLIENT_TICK_MS: u64 = 5;
@@ -70,6 +70,8 @@ pub struct World {
     pub is_unobserved: bool,
     /// Every partition stays on the data brokers of the standard cluster.
     pub has_fixed_replicas: bool,
+    /// The replicas that a fault has corrupted at some time, by broker and partition.
+    pub corrupted: BTreeSet<(usize, u32)>,
     pub(super) two_replicas: Option<TwoReplicas>,
     pub(super) healed_at: u64,
     pub(super) last_acks: BTreeMap<u32, LastAck>,
@@ -121,6 +123,7 @@ impl World {
             has_scripted_faults: false,
             is_unobserved: false,
             has_fixed_replicas: false,
+            corrupted: BTreeSet::new(),
             two_replicas: None,
             healed_at: 0,
             last_acks: BTreeMap::new(),

@@ -73,6 +73,7 @@ impl Consumer {
         reply: Option<&Response>,
         model: &PartitionModel,
         transactions: &TransactionWorkload,
+        world: &World,
     ) -> Result<u64> {
         self.in_flight = None;
         let from = self.offset;
@@ -94,6 +95,10 @@ impl Consumer {
                     ),
                     ReadError::NotLeader { .. } | ReadError::Remote(_) => {}
                     ReadError::Storage(_) if error.to_string().contains("has lost power") => {}
+                    // Clients get KAFKA_STORAGE_ERROR, and go to another replica.
+                    ReadError::Storage(_)
+                        if world.corrupted.contains(&(self.broker, self.partition))
+                            && error.to_string().contains("the log is fenced") => {}
                     _ => bail!("{error}"),
                 }
                 self.last_error = Some(error.clone());

@@ -290,7 +290,8 @@ impl Scenario {
                 producer.answered(self.world.now, *op, reply.as_ref());
             }
             if let Some(consumer) = self.consumers.iter_mut().find(|c| c.in_flight == Some(*op)) {
-                let remote = consumer.on_response(reply.as_ref(), model, &self.transactions);
+                let remote =
+                    consumer.on_response(reply.as_ref(), model, &self.transactions, &self.world);
                 let what = match self.world.is_fault_free {
                     true => "remote records read after the faults",
                     false => "remote records read during the faults",
