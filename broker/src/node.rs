@@ -46,12 +46,13 @@ mod topic_catalog;
 mod vitals;
 mod wiring;
 
+pub use crate::operator::{OperatorService, Vitals};
 pub use authentication::check_authentication;
 pub use certificate_check::check_certificates;
 pub use dynamic_config::follow_early;
 pub use error::StartError;
 pub use jaas_users::JaasUsersError;
-pub use join::{BrokerEnvironment, JoiningBroker, open_partitions};
+pub use join::{BrokerEnvironment, JoiningBroker, open_operator_service, open_partitions};
 pub use logd_service::{Bound, BoundListener};
 pub use member::Member;
 pub use principals::accept_principals;

@@ -11,14 +11,10 @@ use super::failover::host::TwoReplicaFailover;
 use super::failover::{TwoReplicaFailoverTask, monitor_controller};
 use super::forced_recovery::partition::PartitionRecovery;
 use super::freshness::MetadataFreshness;
-use super::leaders::claims::ClaimQueue;
-use super::leaders::commit_index::request_missing_commits;
 use super::leaders::disk_monitor::{SyncLatencies, monitor_slow_disk, monitor_stalled_disk};
-use super::leaders::election::ElectionTask;
 use super::leaders::manager::LeadershipManager;
-use super::leaders::policy::transfer::TransferReason;
 use super::leaders::stalled_writes::monitor_stalled_writes;
-use super::leaders::table::{LeaderTable, publish_claims};
+use super::leaders::table::LeaderTable;
 use super::liveness::BrokerLiveness;
 use super::load::monitor::LoadMonitor;
 use super::membership::context::BrokerContext;
@@ -31,7 +27,7 @@ use super::placement_controller::repair::PlacementRepairer;
 use super::producer_ids::ProducerIdAllocator;
 use super::reassignment::copies::CopyMonitor;
 use super::reassignment::planner::ReassignmentPlanner;
-use super::replica_controller::ReplicaController;
+use super::replica_controller::run_replica_controller;
 use super::replicas::acknowledged::AcknowledgedPositions;
 use super::replicas::reconcile::{ReplicaReconciler, SpecFactory};
 use crate::data_dir::DataDir;
@@ -46,7 +42,6 @@ use parking_lot::Mutex;
 use std::borrow::Borrow;
 use std::ops::Deref;
 use std::sync::Arc;
-use tokio::sync::Notify;
 
 /// One broker's part of the cluster. Each part holds only what it uses, and none refers back to this.
 ///
@@ -124,9 +119,13 @@ impl Cluster {
             detector: detector.clone(),
             registry: registry.clone(),
             may_vote: Arc::new(move || stale_disk_check.is_done()),
-            leaderless_reported: Notify::default(),
+            queue: Arc::default(),
+            leaderless: Default::default(),
+            unreconciled: Mutex::default(),
+            needs_reconciler: Default::default(),
             first_elections: Mutex::default(),
-            disk_is_degraded: watch::Sender::new(false),
+            disk_is_degraded: false.into(),
+            shutdowns: Arc::default(),
         });
         let load = Arc::new(LoadMonitor {
             metadata: metadata.clone(),
@@ -161,7 +160,6 @@ impl Cluster {
             reassignments: reassignments.clone(),
             leaders: leaders.clone(),
             planner: planner.clone(),
-            registry: registry.clone(),
             settings: settings.clone(),
         });
         let controller = Arc::new(Controller {
@@ -298,7 +296,6 @@ impl Cluster {
         storage: Disk,
         data_dir: DataDir,
         spec: SpecFactory,
-        claims: Arc<ClaimQueue>,
         done: watch::Sender<u64>,
     ) -> ReplicaReconciler {
         ReplicaReconciler {
@@ -311,7 +308,6 @@ impl Cluster {
             data_dir,
             settings: self.settings.clone(),
             spec,
-            claims,
             done,
         }
     }
@@ -339,37 +335,15 @@ impl Cluster {
     }
 
     /// Starts the tasks that announce, fail over, reassign and balance partitions.
-    pub fn spawn_partition_tasks(
-        self: &Arc<Self>,
-        claims: Arc<ClaimQueue>,
-        tasks: &mut TaskSupervisor,
-    ) {
-        tasks.spawn("claim-publisher", self, |c| {
-            publish_claims(c.leaders.clone(), c.node_id(), c.peers.clone())
-        });
-        let queue = claims.clone();
-        tasks.spawn("leader-claims", self, move |c| {
-            c.leadership.clone().claim_leaderships(queue.clone())
-        });
-        tasks.spawn("relayed-claims", self, |c| {
-            c.leadership.clone().fetch_relayed_claims()
-        });
-        let queue = claims.clone();
-        tasks.spawn("stalled-writes", self, move |c| {
-            monitor_stalled_writes(c.leadership.clone(), c.registry.clone(), queue.clone())
-        });
+    pub fn spawn_partition_tasks(self: &Arc<Self>, tasks: &mut TaskSupervisor) {
+        let leadership = &self.leadership;
+        tasks.spawn("claims", leadership, LeadershipManager::exchange_claims);
+        tasks.spawn("stalled-writes", leadership, monitor_stalled_writes);
         let failover = TwoReplicaFailoverTask::new(self.failover.clone(), self.registry.clone());
         tasks.spawn_critical("two-replica-failover", failover.run());
         tasks.spawn("controller-monitor", &self.failover, monitor_controller);
-        let replicas = Arc::new(ReplicaController {
-            leadership: self.leadership.clone(),
-            failover: self.failover.clone(),
-            claims,
-            copies: self.copies.clone(),
-        });
-        tasks.spawn("replica-controller", &replicas, ReplicaController::run);
-        tasks.spawn("write-rates", self, |c| {
-            c.balancer.clone().sample_write_rates()
+        tasks.spawn("replica-controller", self, |c| {
+            run_replica_controller(c.failover.clone(), c.copies.clone())
         });
         tasks.spawn("decommissioning", self, |c| c.decommissioner.clone().run());
         tasks.spawn("placement-repair", self, |c| c.repairer.clone().run());
@@ -385,26 +359,10 @@ impl Cluster {
         syncs: Arc<SyncLatencies>,
         tasks: &mut TaskSupervisor,
     ) {
-        let leadership = self.leadership.clone();
-        tasks.spawn_critical(
-            "slow-disk",
-            monitor_slow_disk(leadership.clone(), syncs.clone(), disk.clone()),
-        );
-        let on_suspend = move || {
-            let leadership = leadership.clone();
-            tokio::spawn(async move {
-                // Most brokers are not the controller.
-                drop(
-                    leadership
-                        .transfer_controller(TransferReason::StalledDisk, |_| true)
-                        .await,
-                );
-            });
-        };
-        tasks.spawn_critical(
-            "stalled-disk",
-            monitor_stalled_disk(self.leadership.clone(), syncs, disk, on_suspend),
-        );
+        let slow = monitor_slow_disk(self.leadership.clone(), syncs.clone(), disk.clone());
+        tasks.spawn_critical("slow-disk", slow);
+        let stalled = monitor_stalled_disk(self.leadership.clone(), syncs, disk);
+        tasks.spawn_critical("stalled-disk", stalled);
     }
 
     /// Disconnects from the peers, and closes all Raft groups. End the tasks first.
@@ -418,13 +376,8 @@ impl Cluster {
 
     /// Starts holding elections. Call it after the reconciler's first round, which opens the replicas.
     pub fn spawn_elections(self: &Arc<Self>, tasks: &mut TaskSupervisor) {
-        tasks.spawn("elections", self, |c| {
-            let (host, registry) = (c.leadership.clone(), c.registry.clone());
-            ElectionTask { host, registry }.run()
-        });
-        tasks.spawn_once("former-terms", self.leadership.clone().pass_former_terms());
-        tasks.spawn("commit-indexes", self, |c| {
-            request_missing_commits(c.leadership.clone(), c.registry.clone())
-        });
+        let leadership = &self.leadership;
+        tasks.spawn("elections", leadership, LeadershipManager::run_elections);
+        tasks.spawn_once("former-terms", leadership.clone().pass_former_terms());
     }
 }

@@ -8,8 +8,7 @@
 //! | [`Decommissioner`], [`PlacementRepairer`] | On the same broker: empty leaving brokers, and repair fragile placements |
 //! | [`ReplicaReconciler`] | Opens, rebuilds and deletes the local replicas |
 //! | [`LeadershipManager`] | Finds, announces and transfers partition leaders |
-//! | `ReplicaController` | Changes the members and leaders of the groups that this broker leads |
-//! | [`BrokerQuery`] | Calls the operator's services on other brokers |
+//! | `ReplicaController` | Finds what each local replica needs, and schedules transfers and member changes |
 //! | [`TopicAdmin`] and the other admins | Validate requests, and turn them into commands |
 
 mod admin;
@@ -71,7 +70,6 @@ pub use forced_recovery::rules::{
 pub use freshness::MetadataFreshness;
 pub use handle::{Cluster, ClusterParts};
 pub use identity::BrokerIdentity;
-pub use leaders::claims::ClaimQueue;
 pub use leaders::disk_monitor::SyncLatencies;
 pub use leaders::manager::LeadershipManager;
 pub use leaders::requested::ElectError;
@@ -122,7 +120,7 @@ pub use placement_controller::decommission::Decommissioner;
 pub use placement_controller::problems::{PlacementProblem, PlacementProblemKind};
 pub use placement_controller::repair::PlacementRepairer;
 pub use producer_ids::{ProducerIdAllocator, ProducerIdError};
-pub use query::{BrokerQuery, QUERY_RESPONSE_BYTES_MAX, QueryError};
+pub use query::QueryError;
 pub use reassignment::copies::sum_copies;
 pub use reassignment::plan::BlockedPartitions;
 pub use reassignment::slots::CONCURRENT_COPIES_MAX;

@@ -16,15 +16,14 @@ use super::metadata::machine::{Metadata, UnsupportedLevel, View, ViewPublisher, 
 use super::metadata::state::ClusterState;
 use super::takeover::refuse_takeover;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_base::config::live::DynamicConfig;
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::peer::{self as rpc, ProposeRequest, ProposeResponse};
-use logd_replication::peers::{PeerAddress, PeerClient, Peers, RpcError};
+use logd_proto::rpc::peer::{self as rpc, EchoRequest, ProposeRequest, ProposeResponse};
+use logd_replication::peers::{PeerAddress, PeerClient, Peers};
 use logd_replication::raft::{
-    ApplyResult, DiskId, PendingProposal, Proposal, ProposeError, RaftGroup,
+    ApplyResult, CallError, DiskId, PendingProposal, Proposal, ProposeError, RaftGroup,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -40,6 +39,9 @@ pub(super) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A proposal that found no leader is made again after this.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// How long the controller may take to show that it is there, before a proposal is sent to it.
+const ECHO_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a command waits for the feature level that it needs, once all brokers understand it.
 const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -356,38 +358,59 @@ impl MetadataClient {
                 state.applied,
             ));
         }
-        let not_leader = ProposeError::NotLeader {
-            leader: Some(leader),
-        };
-        let registered = self.peer_addresses().remove(&leader);
-        let address = self.peers.resolve(leader, registered);
-        let address = address.ok_or(not_leader.clone())?;
-        let Ok(client) = PeerClient::connect(&address, self.peers.connector()).await else {
-            return Err(not_leader);
-        };
         let command = encode(command).map_err(stopped)?;
         let lineage = self.lineage().to_wire();
-        let request = ProposeRequest { command, lineage };
-        let response = tokio::select! {
-            biased;
-            response = client.propose(request, PROPOSAL_TIMEOUT) => response,
-            () = self.controller_lost(leader, role.term) => return Err(ProposeError::Unknown),
-        };
-        match response {
-            Ok(response) if response.failed.is_empty() => {
+        let response = self.forward(leader, role.term, ProposeRequest { command, lineage });
+        match response.await? {
+            Some(response) if response.failed.is_empty() => {
                 let result = serde_json::from_slice(&response.answer).map_err(stopped)?;
                 Ok((result, response.index))
             }
-            Ok(response) if response.retriable => Err(not_leader),
-            Err(
-                RpcError::Unreachable { .. }
-                | RpcError::ConnectionRefused { .. }
-                | RpcError::Address(_),
-            ) => Err(not_leader),
-            Ok(_)
-            | Err(
-                RpcError::TimedOut { .. } | RpcError::Refused { .. } | RpcError::NoCluster { .. },
-            ) => Err(ProposeError::Unknown),
+            Some(response) if !response.retriable => Err(ProposeError::Unknown),
+            _ => Err(ProposeError::NotLeader {
+                leader: Some(leader),
+            }),
+        }
+    }
+
+    /// Sends a proposal to the controller of `term`. `None` if that is unreachable, so that nothing was sent.
+    async fn forward(
+        &self,
+        leader: DiskId,
+        term: u64,
+        request: ProposeRequest,
+    ) -> Result<Option<ProposeResponse>, ProposeError> {
+        let response = if self.node_id() == UNASSIGNED {
+            // A broker that is still registering may have no link to the controller.
+            let registered = self.peer_addresses().remove(&leader);
+            let Some(address) = self.peers.resolve(leader, registered) else {
+                return Ok(None);
+            };
+            let Ok(client) = PeerClient::connect(&address, self.peers.connector()).await else {
+                return Ok(None);
+            };
+            async move {
+                let response = client.propose(request, PROPOSAL_TIMEOUT).await;
+                response.map(Some).map_err(|_| ProposeError::Unknown)
+            }
+            .boxed()
+        } else {
+            // A link outlasts its peer's power by a moment. A proposal that it took then would have an unknown outcome.
+            let echo = self.peers.call(leader, EchoRequest {}, ECHO_TIMEOUT);
+            if echo.await.is_err() {
+                return Ok(None);
+            }
+            let call = self.peers.call(leader, request, PROPOSAL_TIMEOUT);
+            call.map(|response| match response {
+                Err(CallError::Unreachable { .. }) => Ok(None),
+                other => other.map(Some).map_err(|_| ProposeError::Unknown),
+            })
+            .boxed()
+        };
+        tokio::select! {
+            biased;
+            response = response => response,
+            () = self.controller_lost(leader, term) => Err(ProposeError::Unknown),
         }
     }
 
@@ -586,10 +609,9 @@ impl MetadataClient {
             let quorum = if here.leads {
                 here
             } else {
-                let request = Body::AskQuorum(rpc::AskQuorum { disk: self.disk() });
-                let response = self.peers.request(here.leader, request, QUORUM_TIMEOUT);
-                match response.await {
-                    Ok(Body::Quorum(quorum)) if quorum.leads => quorum,
+                let request = rpc::AskQuorum { disk: self.disk() };
+                match self.peers.call(here.leader, request, QUORUM_TIMEOUT).await {
+                    Ok(quorum) if quorum.leads => quorum,
                     Ok(_) => return Err("the controller has just changed".into()),
                     Err(error) => return Err(format!("the controller: {error}")),
                 }
@@ -642,11 +664,8 @@ impl MetadataClient {
 
     /// The metadata quorum as a peer sees it; `None` if the peer does not respond.
     pub(super) async fn quorum_at(&self, peer: DiskId, timeout: Duration) -> Option<rpc::Quorum> {
-        let request = Body::AskQuorum(rpc::AskQuorum { disk: self.disk });
-        match self.peers.request(peer, request, timeout).await {
-            Ok(Body::Quorum(quorum)) => Some(quorum),
-            _ => None,
-        }
+        let request = rpc::AskQuorum { disk: self.disk };
+        self.peers.call(peer, request, timeout).await.ok()
     }
 
     /// How many peers this broker reaches over TLS.

@@ -4,20 +4,20 @@ use super::command_error::CommandError;
 use super::failover::replica_statuses;
 use super::handle::Cluster;
 use super::identity::{BrokerIdentity, NOT_A_MEMBER};
-use super::leaders::election::handle_pre_vote;
-use super::leaders::table::LeaderTable;
+use super::leaders::table::{Delivery, LeaderTable};
 use super::lineage::Lineage;
 use super::metadata::command::{BrokerInfo, UNASSIGNED};
 use super::metadata::level::FeatureLevel;
 use super::replicas::stale_disk::StaleDiskCheck;
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use logd_base::blocking::run_blocking;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::{
     self as rpc, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };
-use logd_replication::peers::{AddressBook, PeerRequestHandler, check_compatibility, disk_id};
+use logd_replication::peers::{
+    AddressBook, PeerRequestHandler, PeerResponse, check_compatibility, disk_id,
+};
 use logd_replication::raft::DiskId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -87,6 +87,53 @@ impl PeerRequestRouter {
 
     fn cluster(&self) -> Option<Arc<Cluster>> {
         self.cluster.get()?.upgrade()
+    }
+
+    fn handle_as_member(&self, cluster: Arc<Cluster>, from: DiskId, request: Body) -> PeerResponse {
+        use PeerResponse::{Pending, Ready};
+        let leadership = cluster.leadership.clone();
+        match request {
+            Body::PreVoteRequest(request) => {
+                Ready(Body::PreVoteResponse(leadership.handle_pre_vote(&request)))
+            }
+            Body::CommitIndexRequest(request) => {
+                leadership.send_commit_indexes(&request.groups);
+                PeerResponse::DONE
+            }
+            Body::LeadershipLost(lost) => {
+                leadership.on_leadership_lost(&lost);
+                PeerResponse::DONE
+            }
+            Body::Gossip(gossip) => {
+                let inbox = &cluster.load.gossip_inbox;
+                inbox.deliver(&cluster.view(), from, gossip.message);
+                PeerResponse::DONE
+            }
+            Body::HandOver(request) => PeerResponse::pending(async move {
+                let done = leadership.handle_transfer_request(&request).await;
+                let refused = done.err().unwrap_or_default();
+                Body::HandedOver(rpc::HandedOver { refused })
+            }),
+            Body::TransferProbe(request) => PeerResponse::pending(async move {
+                Body::TransferProbeResponse(leadership.handle_probe(request).await)
+            }),
+            Body::ReplicaStatusRequest(request) => {
+                let statuses = replica_statuses(&cluster.failover, &cluster.registry, &request);
+                Ready(Body::ReplicaStatusResponse(statuses))
+            }
+            Body::PartitionLoadRequest(_) => Ready(Body::PartitionLoadResponse(
+                cluster.planner.local_partition_load(),
+            )),
+            Body::MetadataFetchRequest(_) => Pending(cluster.freshness.serve_fetch()),
+            Body::AskQuorum(request) => Ready(Body::Quorum(rpc::Quorum {
+                dismissed: cluster.view().removed.contains(&request.disk),
+                ..cluster.metadata.local_quorum()
+            })),
+            other => {
+                let response = self.service_handler.get().and_then(|handle| handle(&other));
+                response.map_or(PeerResponse::DONE, Pending)
+            }
+        }
     }
 }
 
@@ -202,15 +249,6 @@ impl PeerRequestHandler for PeerRequestRouter {
         Some(self.cluster()?.peers.address_book().clone())
     }
 
-    fn gossip(&self, from: DiskId, message: Bytes) {
-        if let Some(cluster) = self.cluster() {
-            cluster
-                .load
-                .gossip_inbox
-                .deliver(&cluster.view(), from, message);
-        }
-    }
-
     fn on_known_start(&self, start: u64) {
         self.identity.on_known_start(start);
     }
@@ -257,80 +295,30 @@ impl PeerRequestHandler for PeerRequestRouter {
         })
     }
 
-    fn on_acknowledged(
-        &self,
-        from: DiskId,
-        positions: rpc::Acknowledged,
-    ) -> BoxFuture<'static, ()> {
-        let (stale_disk_check, cluster) = (self.stale_disk_check.clone(), self.cluster());
-        Box::pin(async move {
-            let compare = move || {
-                stale_disk_check.check_report(from, &positions, |log, floor| {
-                    if let Some(cluster) = &cluster {
-                        cluster.acknowledged.raise_floor(log, floor);
-                    }
-                });
-            };
-            // A panic there is a bug, and the peer still gets its response.
-            let _ = run_blocking(compare).await;
-        })
-    }
-
-    fn pre_vote(&self, request: rpc::Orphans) -> rpc::Outlooks {
-        match self.cluster() {
-            Some(cluster) => handle_pre_vote(&cluster.registry, &*cluster.leadership, &request),
-            None => rpc::Outlooks::default(),
-        }
-    }
-
-    fn handle(&self, request: Body) -> Option<BoxFuture<'static, Body>> {
-        let cluster = self.cluster();
-        match request {
-            Body::HandOver(request) => Some(Box::pin(async move {
-                let done = match cluster {
-                    Some(cluster) => cluster.leadership.handle_transfer_request(&request).await,
-                    None => Err(NOT_A_MEMBER.into()),
+    fn handle(&self, from: DiskId, request: Body) -> PeerResponse {
+        let (leaders, cluster) = (self.leaders.clone(), self.cluster());
+        match (request, cluster) {
+            (Body::ClaimsRequest(request), _) => {
+                PeerResponse::pending(async move { Body::Leaders(leaders.serve(request).await) })
+            }
+            (Body::Leaders(claims), _) => {
+                leaders.record(from, claims, Delivery::Announced);
+                PeerResponse::DONE
+            }
+            (Body::Acknowledged(positions), cluster) => {
+                let stale_disk_check = self.stale_disk_check.clone();
+                let compare = move || {
+                    stale_disk_check.check_report(from, &positions, |log, floor| {
+                        if let Some(cluster) = &cluster {
+                            cluster.acknowledged.raise_floor(log, floor);
+                        }
+                    });
                 };
-                let refused = done.err().unwrap_or_default();
-                Body::HandedOver(rpc::HandedOver { refused })
-            })),
-            Body::TransferProbe(request) => Some(Box::pin(async move {
-                Body::TransferProbeResponse(match cluster {
-                    Some(cluster) => cluster.leadership.handle_probe(request).await,
-                    None => rpc::TransferProbeResponse::default(),
-                })
-            })),
-            Body::ReplicaStatusRequest(request) => {
-                let response =
-                    cluster.map(|c| replica_statuses(&c.failover, &c.registry, &request));
-                let response = Body::ReplicaStatusResponse(response.unwrap_or_default());
-                Some(Box::pin(std::future::ready(response)))
+                // A panic there is a bug, and the peer still gets its response.
+                PeerResponse::pending(run_blocking(compare).map(|_| Body::Done(rpc::Done {})))
             }
-            Body::PartitionLoadRequest(_) => {
-                let response = Body::PartitionLoadResponse(cluster?.planner.local_partition_load());
-                Some(Box::pin(std::future::ready(response)))
-            }
-            Body::MetadataFetchRequest(_) => Some(cluster?.freshness.serve_fetch()),
-            Body::ClaimsRequest(request) => {
-                let claims = Body::Leaders(self.leaders.claims_of(request.node_id));
-                Some(Box::pin(std::future::ready(claims)))
-            }
-            Body::AskQuorum(request) => {
-                let quorum = cluster.map(|c| rpc::Quorum {
-                    dismissed: c.view().removed.contains(&request.disk),
-                    ..c.metadata.local_quorum()
-                });
-                let quorum = quorum.unwrap_or_default();
-                Some(Box::pin(std::future::ready(Body::Quorum(quorum))))
-            }
-            other => self
-                .service_handler
-                .get()
-                .and_then(|handler| handler(&other)),
+            (request, Some(cluster)) => self.handle_as_member(cluster, from, request),
+            (_, None) => PeerResponse::DONE,
         }
-    }
-
-    fn on_claims(&self, leaders: rpc::Leaders) {
-        self.leaders.record(leaders);
     }
 }

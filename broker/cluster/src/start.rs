@@ -16,7 +16,7 @@ use super::membership::rejoin::rejoin;
 use super::membership::stale_copy::StaleCopy;
 use super::metadata::command::Refusal;
 use super::peer_requests::PeerRequestRouter;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use logd_proto::rpc::admin;
 use logd_replication::raft::{DiskId, ProposeError};
 use std::collections::BTreeSet;
@@ -102,7 +102,8 @@ async fn enter_cluster(
         superseded = context.identity.superseded() => return Err(superseded.into()),
         never = announce_address(&context.peers, &spec.seeds) => match never {},
         // After a restart of all brokers, none votes before the others have reported what it had acknowledged.
-        () = cluster.acknowledged.clone().report_to_peers() => {
+        // The claims of the peers decide how this broker's replicas are opened.
+        _ = join(cluster.acknowledged.clone().report_to_peers(), cluster.leadership.clone().exchange_claims()) => {
             return Err(ProposeError::Stopped("the links to peers are gone".into()).into());
         }
     };

@@ -188,6 +188,6 @@ impl Host for ClusterHost {
         request: Body,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Body, CallError>> {
-        Box::pin(self.peers.request(peer, request, timeout))
+        Box::pin(self.peers.call(peer, request, timeout))
     }
 }

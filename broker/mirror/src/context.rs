@@ -5,20 +5,16 @@ use crate::link::Link;
 use crate::source::Source;
 use logd_base::config::start::MirrorConfig;
 use logd_cluster::{
-    BrokerQuery, Cluster, ClusterState, Command, CommandError, MirrorCommand, MirrorLink,
-    MirrorState, QUERY_RESPONSE_BYTES_MAX, TopicId,
+    Cluster, ClusterState, Command, CommandError, MirrorCommand, MirrorLink, MirrorState, TopicId,
 };
 use logd_proto::Uuid;
-use logd_proto::rpc::mirror::mirror_client::MirrorClient;
 use logd_replication::partition::PartitionRegistry;
 use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Semaphore;
 use tonic::Status;
-use tonic::transport::Channel;
 
 const NAME_BYTES_MAX: usize = 64;
 
@@ -102,12 +98,6 @@ impl MirrorContext {
             Ok(()) => Ok(()),
             Err(error) => Err(Status::unavailable(format!("the controller: {error}"))),
         }
-    }
-
-    pub fn query(&self, timeout: Duration) -> BrokerQuery<'_, MirrorClient<Channel>> {
-        BrokerQuery::new(&self.cluster, timeout, |channel| {
-            MirrorClient::new(channel).max_decoding_message_size(QUERY_RESPONSE_BYTES_MAX)
-        })
     }
 }
 

@@ -188,10 +188,7 @@ pub async fn cluster_status_within(
         link: name.to_owned(),
         local: true,
     };
-    let reports = context
-        .query(peer_timeout)
-        .others(|mut client| async move { client.status(request).await })
-        .await;
+    let reports = context.cluster.query_others(request, peer_timeout).await;
     let mut all = local_status(context, name);
     let name_of = |link: &LinkStatus| link.spec.as_ref().map(|spec| spec.name.clone());
     for (node, report) in reports {

@@ -2,7 +2,7 @@
 //!
 //! Remote leaders are queried through the admin service, which brokers may call on each other in a secured cluster.
 
-use crate::cluster::{BrokerQuery, Cluster, ClusterState};
+use crate::cluster::{Cluster, ClusterState};
 use crate::consumer_groups::{HighWatermarkSource, HighWatermarks, Name, Watermarks};
 use crate::partition::PartitionRegistry;
 use futures_util::future::join_all;
@@ -72,14 +72,9 @@ impl HighWatermarkCollector {
 
     /// Returns nothing if the broker does not respond in time.
     async fn partitions_led_by(&self, node: i32, topic: &str) -> Vec<api::LogOffsets> {
-        let query = BrokerQuery::admin(&self.cluster, REQUEST_TIMEOUT);
-        let response = query.broker(node, |mut client| async move {
-            let request = api::ListLogOffsetsRequest {
-                topic: topic.to_owned(),
-            };
-            client.list_log_offsets(request).await
-        });
-        match response.await {
+        let topic = topic.to_owned();
+        let request = api::ListLogOffsetsRequest { topic };
+        match self.cluster.query(node, request, REQUEST_TIMEOUT).await {
             Ok(listed) => listed.partitions,
             Err(error) => {
                 tracing::debug!(node, %error, "cannot fetch high watermarks for consumer lag");

@@ -2,7 +2,7 @@
 //!
 //! Each round sends at most one request to each leader, which limits the time that it spends on it.
 
-use crate::cluster::{BrokerQuery, Cluster};
+use crate::cluster::Cluster;
 use crate::consumer_groups::{Name, RecordTimestamps, TimestampSource};
 use crate::partition::{LogPosition, PartitionRegistry, record_timestamps};
 use futures_util::future::join_all;
@@ -61,11 +61,7 @@ impl TimestampCollector {
         let request = api::ListRecordTimestampsRequest {
             positions: positions.collect(),
         };
-        let query = BrokerQuery::admin(&self.cluster, REQUEST_TIMEOUT);
-        let response = query.broker(node, |mut client| async move {
-            client.list_record_timestamps(request).await
-        });
-        match response.await {
+        match self.cluster.query(node, request, REQUEST_TIMEOUT).await {
             Ok(response) => {
                 let timestamps = response.timestamps.into_iter();
                 timestamps

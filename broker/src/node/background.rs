@@ -2,7 +2,7 @@
 
 use super::coordinators::Coordinators;
 use super::member::Member;
-use crate::cluster::{ClaimQueue, Cluster, deleted_topics};
+use crate::cluster::{Cluster, deleted_topics};
 use crate::consumer_groups::{self, GroupCoordinator, GroupOffset};
 use crate::lag::HighWatermarkCollector;
 use crate::lag::TimestampCollector;
@@ -12,14 +12,10 @@ use logd_share::ShareGroups;
 use std::sync::Arc;
 
 /// The controller's tasks start on every broker, and wait until it is elected.
-pub(super) fn spawn_cluster_tasks(
-    member: &Member,
-    claims: &Arc<ClaimQueue>,
-    tasks: &mut TaskSupervisor,
-) {
+pub(super) fn spawn_cluster_tasks(member: &Member, tasks: &mut TaskSupervisor) {
     let cluster = &member.cluster;
     cluster.spawn_metadata_tasks(tasks);
-    cluster.spawn_partition_tasks(claims.clone(), tasks);
+    cluster.spawn_partition_tasks(tasks);
     cluster.spawn_disk_monitors(member.disk.clone(), member.syncs.clone(), tasks);
 }
 

@@ -6,13 +6,14 @@ use super::ports::{Ports, RpcPort, stopped};
 use super::vitals::vitals;
 use super::{StartError, background, dynamic_config, now_ms, wiring};
 use crate::cluster::{
-    self, BrokerContext, BrokerIdentity, BrokerSpec, ClaimQueue, DataDir, FeatureLevel,
-    LeaderTable, PeerRequestRouter, SeedMonitor, StartStatus, SyncLatencies,
+    self, BrokerContext, BrokerIdentity, BrokerSpec, DataDir, FeatureLevel, LeaderTable,
+    PeerRequestRouter, SeedMonitor, StartStatus, SyncLatencies,
 };
 use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, TlsMode};
+use crate::operator::{OperatorService, Vitals};
 use crate::partition::{Clock, PartitionRegistry};
-use crate::peers::{Connector, FailureDetector, PeerServerContext, Peers, TunnelAcceptor};
+use crate::peers::{Connector, FailureDetector, PeerServerContext, Peers, TunnelAcceptor, disk_id};
 use crate::raft::{GroupLinks, GroupRouter, ReceiverLimits, Throttle};
 use crate::tasks::TaskSupervisor;
 use logd_network::authorizer::Authorizer;
@@ -79,28 +80,33 @@ pub(super) async fn join_cluster(
         &member.links.throttle,
         &ports.rpc_mode,
     );
-    operator
-        .authorizer()
-        .open(cluster.clone(), member.authorizer.clone(), settings.clone());
     let seeds = SeedMonitor::new(config.node.seeds.clone());
     tasks.spawn(
         "seed-monitor",
         &(seeds.clone(), cluster.clone()),
         |(seeds, cluster)| seeds.run(cluster.metadata.clone(), cluster.peers.clone()),
     );
-    operator.open(
-        cluster.clone(),
-        member.registry.clone(),
-        disk,
-        vitals(disk, seeds),
-        settings.clone(),
-    );
+    open_operator_service(operator, &member, vitals(disk, seeds));
     tokio::select! {
         biased;
         never = dynamic_config::follow_early(&member, &publisher, &ports.rpc_mode) => match never {},
         () = open_partitions(&member, tasks) => {}
     }
     Ok((member, publisher))
+}
+
+/// From here on, operators and peers get responses.
+pub fn open_operator_service(operator: &OperatorService, member: &Member, vitals: Vitals) {
+    let (cluster, settings) = (member.cluster.clone(), member.settings.clone());
+    let authorizer = operator.authorizer();
+    authorizer.open(cluster.clone(), member.authorizer.clone(), settings.clone());
+    operator.open(
+        cluster,
+        member.registry.clone(),
+        &member.disk,
+        vitals,
+        settings,
+    );
 }
 
 /// What a broker takes from its machine and its binary. The simulation supplies its own.
@@ -137,7 +143,7 @@ impl JoiningBroker {
             data_dir,
             ..
         } = &environment;
-        let leaders = Arc::new(LeaderTable::default());
+        let leaders = Arc::new(LeaderTable::new(disk_id(environment.disk_id), spec.start));
         let stale_disk_check = cluster::StaleDiskCheck::new(disk.clone(), data_dir.clone());
         let identity = BrokerIdentity::new(
             environment.build,
@@ -247,11 +253,10 @@ impl JoiningBroker {
 /// Starts the cluster's tasks, opens this broker's replicas, and waits a while until they have leaders.
 pub async fn open_partitions(member: &Member, tasks: &mut TaskSupervisor) {
     let (cluster, registry) = (&member.cluster, &member.registry);
-    let claims = Arc::new(ClaimQueue::default());
-    background::spawn_cluster_tasks(member, &claims, tasks);
+    background::spawn_cluster_tasks(member, tasks);
     let (disk, data_dir) = (member.disk.clone(), member.data_dir.clone());
-    let spec = wiring::partition_spec(member, &claims);
-    let reconciler = cluster.reconciler(disk, data_dir, spec, claims, member.rounds.clone());
+    let spec = wiring::partition_spec(member);
+    let reconciler = cluster.reconciler(disk, data_dir, spec, member.rounds.clone());
     reconciler.round(&cluster.view()).await;
     cluster.spawn_elections(tasks);
     wait_until_serving(registry).await;

@@ -2,7 +2,7 @@
 
 use super::Bound;
 use super::member::Member;
-use crate::cluster::{BrokerSpec, ClaimQueue, SpecFactory, Topic};
+use crate::cluster::{BrokerSpec, SpecFactory, Topic};
 use crate::config::address::join_host_port;
 use crate::config::start::Config;
 use crate::partition::PartitionSpec;
@@ -39,7 +39,7 @@ pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
 }
 
 /// How a replica of a topic's partition is opened here.
-pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecFactory {
+pub(super) fn partition_spec(member: &Member) -> SpecFactory {
     let (links, clock) = (member.links.clone(), member.clock.clone());
     let detector = Arc::new(member.peers.detector().clone());
     let mut object_links = links.clone();
@@ -48,7 +48,7 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecF
     let now = settings.clone();
     let producer_expiration_ms: crate::partition::ProducerExpiration =
         Arc::new(move || now.snapshot().config.kafka.producer_id_expiration_ms);
-    let (cluster, claims) = (member.cluster.clone(), claims.clone());
+    let cluster = member.cluster.clone();
     let view = Arc::new(cluster.watch());
     let brokers = cluster.clone();
     let node_of = Arc::new(move |disk| brokers.view().node_of(disk));
@@ -75,8 +75,8 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecF
             false => links.clone(),
         },
         on_role: {
-            let (claims, id) = (claims.clone(), topic.id);
-            Arc::new(move |_| claims.push(id, index))
+            let (queue, id) = (cluster.leadership.queue.clone(), topic.id);
+            Arc::new(move |_| queue.push(id, index))
         },
         config: Arc::new(topic.config.over(&settings.snapshot().topics)),
         producer_expiration_ms: producer_expiration_ms.clone(),

@@ -1,6 +1,6 @@
 //! Rebalancing by load, and the status of the continuous balancer.
 
-use super::{Ready, planned, status};
+use super::{QUERY_TIMEOUT, Ready, planned, status};
 use crate::cluster::{BrokerUsage, LoadRebalance};
 use logd_proto::rpc::admin as api;
 use tonic::Status;
@@ -39,12 +39,10 @@ impl Ready {
             .cluster
             .metadata
             .controller_id()
-            .filter(|_| !request.forwarded);
+            .filter(|node| !request.forwarded && *node != self.cluster.node_id());
         let controller = controller.ok_or_else(unavailable)?;
-        let forwarded = self.query().broker(controller, |mut client| async move {
-            let request = api::DescribeBalancerRequest { forwarded: true };
-            client.describe_balancer(request).await
-        });
+        let request = api::DescribeBalancerRequest { forwarded: true };
+        let forwarded = self.cluster.query(controller, request, QUERY_TIMEOUT);
         forwarded.await.map_err(|error| {
             Status::unavailable(format!(
                 "{}: {}",

@@ -1,6 +1,6 @@
 //! Storage tasks that cannot proceed, on this broker or on all live ones.
 
-use super::Ready;
+use super::{QUERY_TIMEOUT, Ready};
 use crate::cluster::QueryError;
 use crate::partition::list_blocked_tasks;
 use logd_proto::rpc::admin as api;
@@ -33,9 +33,7 @@ impl Ready {
             return listed;
         }
         let request = api::ListBlockedTasksRequest { local: true };
-        let responses = self
-            .query()
-            .others(move |mut client| async move { client.list_blocked_tasks(request).await });
+        let responses = self.cluster.query_others(request, QUERY_TIMEOUT);
         for (node, response) in responses.await {
             match response {
                 Ok(response) => listed.tasks.extend(response.tasks),

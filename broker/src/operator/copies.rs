@@ -1,6 +1,6 @@
 //! The progress of the brokers that are catching up.
 
-use super::Ready;
+use super::{QUERY_TIMEOUT, Ready};
 use crate::cluster::{QueryError, sum_copies};
 use logd_proto::rpc::admin as api;
 
@@ -17,9 +17,7 @@ impl Ready {
             return listed;
         }
         let request = api::ListCopiesRequest { local: true };
-        let responses = self
-            .query()
-            .others(move |mut client| async move { client.list_copies(request).await });
+        let responses = self.cluster.query_others(request, QUERY_TIMEOUT);
         for (node, response) in responses.await {
             match response {
                 Ok(response) => listed.copies.extend(response.copies),

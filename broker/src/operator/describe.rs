@@ -1,6 +1,6 @@
 //! Describes this broker, and the cluster's brokers with their builds and their roles in the metadata quorum.
 
-use super::Ready;
+use super::{QUERY_TIMEOUT, Ready};
 use crate::cluster::{
     BrokerInfo, ClusterState, LifecycleState, MemberState, QueryError, QuorumState,
 };
@@ -107,11 +107,8 @@ impl Ready {
         if node == self.cluster.node_id() {
             return Ok(self.describe_broker());
         }
-        self.query()
-            .broker(node, |mut client| async move {
-                client.describe_broker(api::DescribeBrokerRequest {}).await
-            })
-            .await
+        let request = api::DescribeBrokerRequest {};
+        self.cluster.query(node, request, QUERY_TIMEOUT).await
     }
 
     pub(super) async fn describe_cluster(&self) -> api::DescribeClusterResponse {

@@ -1,6 +1,6 @@
 //! Partitions with two replicas that run on a single copy, or are offline because neither replica may continue.
 
-use super::Ready;
+use super::{QUERY_TIMEOUT, Ready};
 use crate::cluster::{FailoverStatus, QueryError};
 use logd_proto::rpc::admin::{self as api};
 
@@ -33,14 +33,11 @@ impl Ready {
                 local: true,
                 ..request
             };
-            let responses = self
-                .query()
-                .others(|mut client| async move { client.list_failovers(request).await });
+            let responses = self.cluster.query_others(request, QUERY_TIMEOUT);
             for (node, response) in responses.await {
                 match response {
                     Ok(response) => replicas.extend(response.replicas),
-                    // A build without this call does not fail over.
-                    Err(QueryError::Dead | QueryError::Unsupported) => {}
+                    Err(QueryError::Dead) => {}
                     Err(error) => unreported_brokers.push(error.of_broker(node)),
                 }
             }

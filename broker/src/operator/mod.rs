@@ -23,7 +23,7 @@ mod user_import;
 pub use scheduling::with_request_pool;
 pub use security::SecurityReporter;
 
-use crate::cluster::{BrokerQuery, Cluster, ClusterState, LifecycleState, Move, Topic, TopicId};
+use crate::cluster::{Cluster, ClusterState, LifecycleState, Move, Topic, TopicId};
 use crate::config::live::DynamicConfig;
 use crate::partition::PartitionRegistry;
 use logd_proto::rpc::admin::admin_server::Admin;
@@ -71,12 +71,6 @@ struct Ready {
     vitals: Vitals,
     settings: DynamicConfig,
     serves_clients: AtomicBool,
-}
-
-impl Ready {
-    fn query(&self) -> BrokerQuery<'_> {
-        BrokerQuery::admin(&self.cluster, QUERY_TIMEOUT)
-    }
 }
 
 impl OperatorService {

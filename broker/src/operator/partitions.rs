@@ -1,6 +1,6 @@
 //! Partitions one by one: where they should be, where they are, and how far each replica is.
 
-use super::Ready;
+use super::{QUERY_TIMEOUT, Ready};
 use crate::cluster::{ClusterState, Topic};
 use crate::partition::{epoch_of, record_timestamps};
 use futures_util::future::join_all;
@@ -37,9 +37,7 @@ impl Ready {
             led_here: true,
             ..wanted
         };
-        let responses = self
-            .query()
-            .others(|mut client| async move { client.list_partitions(request).await });
+        let responses = self.cluster.query_others(request, QUERY_TIMEOUT);
         let mut silent = Vec::new();
         for (node, response) in responses.await {
             let Ok(response) = response else {
@@ -126,10 +124,8 @@ impl Ready {
                 let answer = if leader == self.cluster.node_id() {
                     self.list_record_timestamps(request).await.ok()?
                 } else {
-                    self.query()
-                        .broker(leader, |mut client| async move {
-                            client.list_record_timestamps(request).await
-                        })
+                    self.cluster
+                        .query(leader, request, QUERY_TIMEOUT)
                         .await
                         .ok()?
                 };

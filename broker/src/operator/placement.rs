@@ -1,6 +1,6 @@
 //! Fragile replica placements, and decommissionings that cannot proceed.
 
-use super::Ready;
+use super::{QUERY_TIMEOUT, Ready};
 use logd_proto::rpc::admin as api;
 
 const PROBLEMS_MAX: usize = 1_000;
@@ -41,10 +41,8 @@ impl Ready {
         if controller == self.cluster.node_id() {
             return None;
         }
-        let response = self.query().broker(controller, |mut client| async move {
-            let request = api::ListPlacementProblemsRequest { local: true };
-            client.list_placement_problems(request).await
-        });
+        let request = api::ListPlacementProblemsRequest { local: true };
+        let response = self.cluster.query(controller, request, QUERY_TIMEOUT);
         response.await.ok()
     }
 }

@@ -6,7 +6,7 @@
 //! accepted.
 //! Not here: the decision (`cluster::forced_recovery::rules`), and what becomes of it.
 
-use super::{Ready, status};
+use super::{QUERY_TIMEOUT, Ready, status};
 use crate::cluster::{ReplicaReport, Topic, decide_recovery};
 use logd_proto::rpc::admin::{self as api};
 use tonic::Status;
@@ -65,9 +65,9 @@ impl Ready {
             topic: topic.name.clone(),
             partition: index,
         };
-        let query = self.query().calling_dead_brokers();
-        let responses = query
-            .others(|mut client| async move { client.describe_replica(request).await })
+        let cluster = &self.cluster;
+        let responses = cluster
+            .for_others(|node| cluster.query_even_if_dead(node, request.clone(), QUERY_TIMEOUT))
             .await;
         let mut replicas: Vec<_> = responses
             .into_iter()

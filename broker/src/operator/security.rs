@@ -1,6 +1,6 @@
 //! How brokers are secured, who uses them, and whom they refused.
 
-use super::{OperatorService, Ready};
+use super::{OperatorService, QUERY_TIMEOUT, Ready};
 use logd_proto::rpc::admin::{self as api};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,9 +42,9 @@ impl OperatorService {
             here: true,
             ..Default::default()
         };
-        let query = ready.query().calling_dead_brokers();
-        let responses =
-            query.others(move |mut client| async move { client.describe_security(request).await });
+        let cluster = &ready.cluster;
+        let responses = cluster
+            .for_others(|node| cluster.query_even_if_dead(node, request.clone(), QUERY_TIMEOUT));
         let (view, mut all) = (
             ready.cluster.view(),
             api::DescribeSecurityResponse::default(),

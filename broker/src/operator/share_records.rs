@@ -1,6 +1,6 @@
 //! A share group's records by state. Its coordinator has the delivery counts; only partition leaders know locks and discards.
 
-use super::Ready;
+use super::{QUERY_TIMEOUT, Ready};
 use logd_proto::ErrorCode;
 use logd_proto::rpc::admin as api;
 use logd_share::ShareGroups;
@@ -39,9 +39,7 @@ impl Ready {
             group: request.group.clone(),
             local: true,
         };
-        let responses = self
-            .query()
-            .others(|mut client| async move { client.count_share_records(request).await });
+        let responses = self.cluster.query_others(request, QUERY_TIMEOUT);
         for (node, response) in responses.await {
             match response {
                 Ok(more) => {

@@ -186,7 +186,8 @@ async fn come(
 ) -> Result<Arc<Cluster>, ClusterStartError> {
     let data_dir = DataDir::local(home.data.path());
     let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
-    let (own, leaders) = (disk.identity(), Arc::new(LeaderTable::default()));
+    let own = disk.identity();
+    let leaders = Arc::new(LeaderTable::new(logd::peers::disk_id(own.id), own.start));
     let stale_disk_check = StaleDiskCheck::new(disk.clone(), data_dir.clone());
     let (id, start) = (own.id, own.start);
     let identity = BrokerIdentity::new(build, id, start, disk.published_start(), seeds.clone());
@@ -448,18 +449,8 @@ impl PeerRequestHandler for Caller {
         Box::pin(std::future::ready(rpc::ProposeResponse::default()))
     }
 
-    fn on_claims(&self, _: rpc::Leaders) {}
-
-    fn pre_vote(&self, _: rpc::Orphans) -> rpc::Outlooks {
-        rpc::Outlooks::default()
-    }
-
-    fn on_acknowledged(&self, _: DiskId, _: rpc::Acknowledged) -> BoxFuture<'static, ()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    fn handle(&self, _: Body) -> Option<BoxFuture<'static, Body>> {
-        None
+    fn handle(&self, _: DiskId, _: Body) -> logd::peers::PeerResponse {
+        logd::peers::PeerResponse::DONE
     }
 }
 

@@ -1,7 +1,6 @@
 //! Leadership transfers that an operator requests, or causes by stopping a broker.
 
-use crate::common::{Broker, PartitionView, until, until_seen};
-use logd_proto::rpc::admin::{ListPartitionsRequest, Partition};
+use crate::common::{Broker, PartitionView, until_seen};
 
 /// A broker learns of a new leader a moment after the election. Until then it must not act on the previous one, or it
 /// would answer that the previous leader "already leads".
@@ -17,37 +16,6 @@ async fn transfers_in_quick_succession_all_take_effect_through_any_broker() {
             member.transfer_leader(topic, to).await;
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_stops_transfers_its_partitions_in_replica_order() {
-    let mut members = Broker::cluster(3).start().await;
-    let lists: [&[i32]; 2] = [&[3, 1, 2], &[3, 2, 1]];
-    members[0].create("orders", &lists.repeat(4)).await;
-    let mut stopping = members.remove(2);
-    let partitions = async || {
-        let request = ListPartitionsRequest {
-            topic: "orders".into(),
-            led_here: true,
-        };
-        let listed = stopping.operator().await.list_partitions(request).await;
-        listed.map_or_else(|_| Vec::new(), |listed| listed.into_inner().partitions)
-    };
-    until_seen("all logs are equal", partitions, |all| {
-        let is_level = |p: &Partition| p.lags.len() == 3 && p.lags.iter().all(|l| l.entries == 0);
-        all.len() == 8 && all.iter().all(is_level)
-    })
-    .await;
-    stopping.signal("TERM");
-    until("it has stopped", || !stopping.is_running());
-    let led = until_seen(
-        "the others lead",
-        || members[0].describe("orders"),
-        |all| all.iter().all(|p| [1, 2].contains(&p.leader)),
-    )
-    .await;
-    let leaders: Vec<i32> = led.iter().map(|p| p.leader).collect();
-    assert_eq!(leaders, [1, 2].repeat(4));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -143,6 +143,24 @@ async fn only_brokers_join_and_only_who_may_operates() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_health_report_names_a_broker_whose_links_could_not_reconnect() {
+    let (pki, places) = (Pki::new(), [free_addresses(), free_addresses()]);
+    let _members = closed(&pki, &places).await;
+    let admin = operator(&pki.user(ADMIN), places[0][2]).await;
+    let other_ca = Pki::new().authority.pem();
+    std::fs::write(pki.path("kafka-2").join("ca.crt"), other_ca).expect("written");
+    let look = async || {
+        let report = admin.clone().health(HealthRequest::default()).await;
+        report.expect("a report").into_inner()
+    };
+    let is_named = |report: &HealthResponse| {
+        let mut reasons = report.unreported_brokers.iter().map(|b| &b.reason);
+        reasons.any(|reason| reason.contains("refuses the calling broker's certificate"))
+    };
+    until_seen("the refusal is reported", look, is_named).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_broker_is_known_by_its_certificate_and_all_answer_for_one() {
     let pki = Pki::new();
     let places = [free_addresses(), free_addresses(), free_addresses()];

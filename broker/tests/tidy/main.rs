@@ -90,6 +90,34 @@ fn ports_leave_logins_to_the_login_service() {
     }
 }
 
+/// Another loop would bring its own rules for batches and failures.
+#[test]
+fn only_the_replica_controller_scans_periodically_and_transfers_partitions() {
+    let callers = |call: &str| {
+        let files = sources("broker/cluster/src").into_iter();
+        let calling = files.filter(|(_, text)| text.replace([' ', '\n'], "").contains(call));
+        let name = |path: &str| Some(path.split_once("/cluster/src/")?.1.to_owned());
+        BTreeSet::from_iter(calling.filter_map(|(path, _)| name(path.to_str()?)))
+    };
+    let mut scanning = callers("registry.all()");
+    // These scan once for a start, a stop, a connection, a request or a change of the metadata.
+    for file in [
+        "admin/settings.rs",
+        "handle.rs",
+        "leaders/election.rs",
+        "leaders/former_terms.rs",
+        "leaders/shutdown.rs",
+        "reassignment/planner.rs",
+        "replicas/acknowledged.rs",
+        "replicas/reconcile.rs",
+    ] {
+        assert!(scanning.remove(file), "{file} no longer scans");
+    }
+    assert_eq!(Vec::from_iter(scanning), ["replica_controller/mod.rs"]);
+    let transferring = Vec::from_iter(callers(".transfer_partition("));
+    assert_eq!(transferring, ["replica_controller/executor.rs"]);
+}
+
 #[test]
 fn unsafe_is_confined_to_one_file_and_justified() {
     for (path, text) in all_sources() {

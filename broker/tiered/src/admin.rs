@@ -11,6 +11,7 @@ use logd_cluster::{QueryError, RemoteCommand};
 use logd_proto::completeness::backup::UploadState;
 use logd_proto::rpc::backup::backup_server::Backup;
 use logd_proto::rpc::backup::{self as api};
+use logd_replication::peers::BackupUpload;
 use logd_service::{OperatorAuthorizer, OperatorPermission};
 use logd_storage::LogKey;
 use std::fmt::Debug;
@@ -84,13 +85,17 @@ pub async fn status_of_all_brokers(
         topic: name.to_owned(),
         local: true,
     };
-    let query = context.query_within(peer_timeout);
-    let calls = query.others(move |mut client| async move {
+    let cluster = &context.cluster;
+    let calls = async {
         match upload {
-            true => client.upload(local).await,
-            false => client.status(local).await,
+            true => {
+                cluster
+                    .query_others(BackupUpload(local), peer_timeout)
+                    .await
+            }
+            false => cluster.query_others(local, peer_timeout).await,
         }
-    });
+    };
     // Without it, a backup that has nothing waiting would succeed although its bucket is gone.
     let probe = async { context.directory.check_probe(context.probe()?).await };
     let probe = OptionFuture::from(upload.then(|| tokio::time::timeout(PROBE_TIMEOUT, probe)));
@@ -187,6 +192,27 @@ async fn verify(
         if Instant::now() > deadline {
             break;
         }
+    }
+    Ok(())
+}
+
+/// Has the partition's archiver upload the damaged objects again.
+fn record_damage(context: &TieredContext, report: &api::ReportDamageRequest) -> Result<(), Status> {
+    let view = context.cluster.view();
+    let key = log_key(
+        view.topic(&report.topic)
+            .ok_or_else(|| unknown_topic(&report.topic))?
+            .id,
+        report.partition,
+    );
+    for (_, task) in context
+        .tasks
+        .lock()
+        .range(TaskId::Archive(key, 0)..=TaskId::Archive(key, i32::MAX))
+    {
+        let damaged = &mut task.progress.lock().damaged;
+        damaged.extend(&report.offsets);
+        damaged.truncate(VERIFY_OBJECTS_MAX);
     }
     Ok(())
 }
@@ -292,12 +318,10 @@ impl Backup for BackupService {
                 offsets,
             };
             // If this fails, the next verification finds the damage again.
-            _ = context
-                .query()
-                .broker(leader, |mut client| async move {
-                    client.report_damage(report).await
-                })
-                .await;
+            match leader == context.cluster.node_id() {
+                true => _ = record_damage(context, &report),
+                false => _ = context.cluster.query(leader, report, PEER_TIMEOUT).await,
+            }
         }
         Ok(Response::new(found))
     }
@@ -307,22 +331,7 @@ impl Backup for BackupService {
         request: Request<api::ReportDamageRequest>,
     ) -> RpcResult<api::ReportDamageResponse> {
         let context = self.authorize(&request, OperatorPermission::Alter)?;
-        let (report, view) = (request.into_inner(), context.cluster.view());
-        let key = log_key(
-            view.topic(&report.topic)
-                .ok_or_else(|| unknown_topic(&report.topic))?
-                .id,
-            report.partition,
-        );
-        for (_, task) in context
-            .tasks
-            .lock()
-            .range(TaskId::Archive(key, 0)..=TaskId::Archive(key, i32::MAX))
-        {
-            let damaged = &mut task.progress.lock().damaged;
-            damaged.extend(&report.offsets);
-            damaged.truncate(VERIFY_OBJECTS_MAX);
-        }
+        record_damage(context, request.get_ref())?;
         Ok(Response::new(api::ReportDamageResponse {}))
     }
 

@@ -8,10 +8,7 @@ use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::replication::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 use logd_base::config::topic::TopicConfig;
-use logd_cluster::{
-    BrokerQuery, Cluster, Command, CommandError, QUERY_RESPONSE_BYTES_MAX, RemoteCommand, Topic,
-};
-use logd_proto::rpc::backup::backup_client::BackupClient;
+use logd_cluster::{Cluster, Command, CommandError, RemoteCommand, Topic};
 use logd_proto::rpc::backup::{MetadataStatus, UploadMode};
 use logd_replication::partition::PartitionRegistry;
 use logd_replication::raft::Throttle;
@@ -21,7 +18,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
-use tonic::transport::Channel;
 
 /// The internal topics that are backed up.
 pub const BACKED_UP_INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC];
@@ -141,15 +137,5 @@ impl TieredContext {
             Ok(()) => Ok(()),
             Err(error) => Err(RemoteError::Failed(format!("the controller: {error}"))),
         }
-    }
-
-    pub fn query(&self) -> BrokerQuery<'_, BackupClient<Channel>> {
-        self.query_within(PEER_TIMEOUT)
-    }
-
-    pub fn query_within(&self, timeout: Duration) -> BrokerQuery<'_, BackupClient<Channel>> {
-        BrokerQuery::new(&self.cluster, timeout, |channel| {
-            BackupClient::new(channel).max_decoding_message_size(QUERY_RESPONSE_BYTES_MAX)
-        })
     }
 }

@@ -1,7 +1,7 @@
 //! The controller's work on the bucket: it pins the URL, backs up the metadata and removes deleted topics.
 
 use crate::bucket::{DELETION_MARKERS, OWNERS, Provider};
-use crate::context::{LocalObjectLookup, TaskState, TieredContext};
+use crate::context::{LocalObjectLookup, PEER_TIMEOUT, TaskState, TieredContext};
 use crate::defaults::RecordDefaults;
 use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
@@ -125,9 +125,7 @@ impl MetadataUploader {
             url: url.clone(),
             probe,
         };
-        let responses = context
-            .query()
-            .others(|mut client| async move { client.check_bucket(request).await });
+        let responses = context.cluster.query_others(request, PEER_TIMEOUT);
         for (node, response) in responses.await {
             match response {
                 Ok(_) | Err(QueryError::Dead) => {}

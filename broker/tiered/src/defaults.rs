@@ -2,7 +2,7 @@
 //!
 //! They can come from the brokers' files, which are lost with the cluster, so every snapshot in the bucket has them.
 
-use crate::context::TieredContext;
+use crate::context::{PEER_TIMEOUT, TieredContext};
 use logd_base::config::topic::{BACKUP, Overlay, RemotePolicy, Source, TopicConfig, TopicDefaults};
 use logd_cluster::ClusterState;
 use logd_proto::rpc::backup::DescribeTopicDefaultsRequest;
@@ -86,11 +86,8 @@ impl RecordDefaults {
         if !state.is_witness(context.cluster.node_id()) {
             return Self::local(context, state);
         }
-        let responses = context.query().others(|mut client| async move {
-            client
-                .describe_topic_defaults(DescribeTopicDefaultsRequest {})
-                .await
-        });
+        let request = DescribeTopicDefaultsRequest {};
+        let responses = context.cluster.query_others(request, PEER_TIMEOUT);
         let mut defaults = Self::default();
         for (node, response) in responses.await {
             if let Some(response) = response.ok().filter(|_| !state.is_witness(node)) {

@@ -1,8 +1,12 @@
 //! A broker that sends heartbeats and answers no query is named by every status command.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::broker::Broker;
@@ -10,21 +14,40 @@ use crate::cluster::free_base_port;
 use crate::command_output::CommandOutput;
 use crate::objects::until;
 
-/// Heartbeats keep their connections, while each query opens a new one.
+/// How often each open connection has been read from.
+type ReadCounts = Mutex<HashMap<SocketAddr, u64>>;
+
+/// While it withholds, only the busiest connection gets through. That one carries the heartbeats, and no query.
 async fn relay(listener: TcpListener, target: String, withholds: Arc<AtomicBool>) {
-    while let Ok((mut client, _)) = listener.accept().await {
-        let (target, withholds) = (target.clone(), withholds.load(Ordering::SeqCst));
+    let reads = Arc::new(ReadCounts::default());
+    while let Ok((mut client, peer)) = listener.accept().await {
+        let (target, withholds, reads) = (target.clone(), withholds.clone(), reads.clone());
         tokio::spawn(async move {
-            if withholds {
-                return tokio::io::copy(&mut client, &mut tokio::io::sink())
-                    .await
-                    .map(drop);
-            }
             let mut server = TcpStream::connect(target).await?;
             client.set_nodelay(true).and(server.set_nodelay(true))?;
-            tokio::io::copy_bidirectional(&mut client, &mut server)
-                .await
-                .map(drop)
+            let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+                (client.split(), server.split());
+            let is_busiest = || {
+                let reads = reads.lock().expect("a lock");
+                reads.get(&peer) == reads.values().max()
+            };
+            let requests = async {
+                let mut buffer = vec![0; 64 << 10];
+                while let length @ 1.. = from_client.read(&mut buffer).await? {
+                    *reads.lock().expect("a lock").entry(peer).or_default() += 1;
+                    while withholds.load(Ordering::SeqCst) && !is_busiest() {
+                        tokio::time::sleep(Duration::from_millis(10)).await;
+                    }
+                    to_server.write_all(&buffer[..length]).await?;
+                }
+                std::io::Result::Ok(())
+            };
+            let ended = tokio::select! {
+                ended = requests => ended,
+                ended = tokio::io::copy(&mut from_server, &mut to_client) => ended.map(drop),
+            };
+            reads.lock().expect("a lock").remove(&peer);
+            ended
         });
     }
 }

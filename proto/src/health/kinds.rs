@@ -54,7 +54,7 @@ macro_rules! declare_kinds {
 declare_kinds! {
     /// A broker sends no heartbeats.
     BrokerDown = "broker_down", Error, "brokers", Some("LogdNodeDown"), "alerts.md#logdnodedown";
-    /// A live broker is still starting, or has not responded within 2 seconds.
+    /// A live broker is still starting, has not responded within 2 seconds, or refuses new TLS connections from the reporting broker.
     BrokerUnreported = "broker_unreported", Error, "brokers", Some("LogdNodeNotReady"), "alerts.md#logdnodenotready";
     /// A port refuses every client, because its broker cannot enforce a security setting.
     PortClosed = "port_closed", Critical, "ports", Some("LogdPortClosed"), "alerts.md#logdportclosed";

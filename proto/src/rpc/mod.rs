@@ -7,8 +7,8 @@ mod display;
 pub mod exchange;
 
 /// The version of the broker-to-broker protocol this build speaks. 2 knows that the metadata group may have been
-/// recovered by force.
-pub const PROTOCOL_VERSION: u32 = 2;
+/// recovered by force, and 3 fetches claims.
+pub const PROTOCOL_VERSION: u32 = 3;
 
 /// The version that is needed after such a recovery.
 pub const PROTOCOL_OF_LINEAGES: u32 = 2;

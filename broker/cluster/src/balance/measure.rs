@@ -1,4 +1,4 @@
-//! Measures this broker's replicas, and asks other brokers for their measurements.
+//! Asks the brokers for the measurements of their replicas.
 
 use super::reports::{BrokerReport, LoadPlanError};
 use crate::admin::reassignments::ReassignmentAdmin;
@@ -9,13 +9,8 @@ use crate::metadata_client::MetadataClient;
 use crate::reassignment::planner::ReassignmentPlanner;
 use futures_util::future::try_join_all;
 use logd_base::config::live::DynamicConfig;
-use logd_replication::partition::PartitionRegistry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
-
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Plans and starts reassignments by load, for operators and for the controller.
 pub struct LoadBalancer {
@@ -24,26 +19,10 @@ pub struct LoadBalancer {
     pub(crate) reassignments: Arc<ReassignmentAdmin>,
     pub(crate) leaders: Arc<LeaderTable>,
     pub(crate) planner: Arc<ReassignmentPlanner>,
-    pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) settings: DynamicConfig,
 }
 
 impl LoadBalancer {
-    /// Keeps the write rates of this broker's replicas current.
-    pub(crate) async fn sample_write_rates(self: Arc<Self>) {
-        loop {
-            tokio::time::sleep(self.registry.scan_interval(SAMPLE_INTERVAL)).await;
-            let now = Instant::now();
-            for partition in self.registry.all() {
-                tokio::task::coop::consume_budget().await;
-                let claim = self.leaders.get(&partition.topic_id(), partition.index());
-                let in_sync =
-                    claim.is_some_and(|claim| claim.in_sync.contains(&self.metadata.disk()));
-                partition.write_meter().sample(now, in_sync);
-            }
-        }
-    }
-
     /// The reports of all brokers that accept replicas.
     pub(super) async fn collect_reports(
         &self,

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer as rpc;
-use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::peers::{PeerState, PeerStates};
 use logd_replication::raft::DiskId;
 use std::cmp::Reverse;
@@ -29,9 +28,9 @@ const ATTEMPTS: usize = 40;
 
 /// Runs until the broker stops. Does nothing in a cluster without topics that can fail over.
 pub async fn monitor_controller(host: Arc<TwoReplicaFailover>) {
-    let mut peer_states = host.peer_states();
+    let mut peer_states = host.detector.subscribe();
     while peer_states.changed().await.is_ok() {
-        let state = host.metadata().borrow().clone();
+        let state = host.metadata.view();
         if !is_any_concerned(&state) {
             continue;
         }
@@ -39,7 +38,8 @@ pub async fn monitor_controller(host: Arc<TwoReplicaFailover>) {
             let now = peer_states.borrow_and_update().clone();
             let is_dead = |disk| matches!(now.get(&disk), Some(PeerState::Dead { .. }));
             if !host
-                .metadata_group()
+                .metadata
+                .group
                 .election_state()
                 .leader
                 .is_some_and(is_dead)
@@ -54,12 +54,12 @@ pub async fn monitor_controller(host: Arc<TwoReplicaFailover>) {
 
 /// Starts an election if a majority has lost the controller, and this broker has the longest log among them.
 async fn campaign(host: &TwoReplicaFailover, peer_states: &PeerStates) {
-    let group = host.metadata_group();
+    let group = &host.metadata.group;
     let before = group.election_state();
     if !before.votes
         || before
             .leader
-            .is_some_and(|l| host.detector().has_heartbeat_from(l))
+            .is_some_and(|l| host.detector.has_heartbeat_from(l))
     {
         return;
     }
@@ -74,11 +74,11 @@ async fn campaign(host: &TwoReplicaFailover, peer_states: &PeerStates) {
     let mut logs: BTreeMap<DiskId, (u64, u64)> = voting
         .filter_map(|(disk, status)| Some((*disk, status.last.map(|id| (id.term, id.index))?)))
         .collect_btree();
-    logs.insert(host.disk(), before.last);
+    logs.insert(host.metadata.disk(), before.last);
     let best = logs
         .iter()
         .max_by_key(|(disk, last)| (**last, Reverse(**disk)));
-    if best.is_some_and(|(disk, _)| *disk == host.disk())
+    if best.is_some_and(|(disk, _)| *disk == host.metadata.disk())
         && group.has_majority(|disk| logs.contains_key(&disk))
         && group.election_state() == before
         && let Err(error) = group.campaign().await
@@ -95,9 +95,7 @@ async fn pre_vote(
         topic_id: Bytes::from_static(&METADATA_TOPIC),
         ..rpc::GroupId::default()
     }];
-    let request = Body::ReplicaStatusRequest(rpc::ReplicaStatusRequest { groups });
-    match host.call(voter, request, PRE_VOTE_TIMEOUT).await {
-        Ok(Body::ReplicaStatusResponse(mut response)) => Some((voter, response.statuses.pop()?)),
-        _ => None,
-    }
+    let request = rpc::ReplicaStatusRequest { groups };
+    let response = host.peers.call(voter, request, PRE_VOTE_TIMEOUT);
+    Some((voter, response.await.ok()?.statuses.pop()?))
 }

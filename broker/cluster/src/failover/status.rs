@@ -2,22 +2,31 @@
 
 use super::host::{TwoReplicaFailover, has_controller};
 use super::rules::{Action, ClusterFacts, Obstacle, ReplicaState, is_ready, next_action};
+use crate::leaders::group_id::find_replica;
 use crate::metadata::machine::METADATA_TOPIC;
 use crate::metadata::state::{ClusterState, Topic};
 use logd_proto::Uuid;
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer as rpc;
 use logd_replication::partition::{Partition, PartitionRegistry};
 use logd_replication::raft::DiskId;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Whether failover concerns a topic at all.
-pub(super) fn is_concerned(state: &ClusterState, topic: &Topic) -> bool {
+fn is_concerned(state: &ClusterState, topic: &Topic) -> bool {
     topic.config.single_copy() || state.failovers.has_topic(&topic.id)
 }
 
-/// Whether [`is_concerned`] holds for some topic.
+/// The topics for which [`is_concerned`] holds.
+pub(super) fn concerned_topics(state: &ClusterState) -> BTreeSet<Uuid> {
+    let indexes = state.indexes();
+    let single_copy = indexes.single_copy_topics().iter().copied();
+    single_copy.chain(state.failovers.topics()).collect_btree()
+}
+
 pub(super) fn is_any_concerned(state: &ClusterState) -> bool {
-    state.indexes().has_single_copy_topics() || state.failovers.has_any_topic()
+    !state.indexes().single_copy_topics().is_empty() || state.failovers.topics().next().is_some()
 }
 
 /// Applies the rules to an open replica.
@@ -33,7 +42,7 @@ pub(super) fn action_of(
     let election = partition.election_state();
     let is_broken = partition.is_damaged() || partition.raft().failure().is_some();
     let replica = ReplicaState {
-        disk: host.disk(),
+        disk: host.metadata.disk(),
         term: election.term,
         promised_term,
         last: election.last,
@@ -61,12 +70,10 @@ pub fn replica_statuses(
     request: &rpc::ReplicaStatusRequest,
 ) -> rpc::ReplicaStatusResponse {
     let status = |group: &rpc::GroupId| {
-        let topic = <[u8; 16]>::try_from(&group.topic_id[..]).ok()?;
-        let (election, serving) = if topic == METADATA_TOPIC {
-            (host.metadata_group().election_state(), false)
+        let (election, serving) = if group.topic_id == METADATA_TOPIC[..] {
+            (host.metadata.group.election_state(), false)
         } else {
-            let partition = registry.get(&Uuid::from_bytes(topic), group.partition as i32);
-            let partition = partition.filter(|p| p.generation() == group.generation)?;
+            let partition = find_replica(registry, group)?;
             // A leader's log only grows, so the entry counts if the term is the same before and after.
             let before = partition.leadership();
             let election = partition.election_state();
@@ -75,7 +82,7 @@ pub fn replica_statuses(
         };
         let has_live_leader = election
             .leader
-            .is_some_and(|l| host.detector().has_heartbeat_from(l));
+            .is_some_and(|l| host.detector.has_heartbeat_from(l));
         let (term, index) = election.last;
         Some(rpc::ReplicaStatus {
             votes: election.votes,
@@ -116,7 +123,7 @@ impl TwoReplicaFailover {
         let topic = state.topic_by_id(&partition.topic_id());
         topic.is_some_and(|topic| state.permits_failover(topic, partition.index()))
             && !is_ready(
-                self.disk(),
+                self.metadata.disk(),
                 partition.pairing(),
                 &partition.raft().voter_sets(),
             )

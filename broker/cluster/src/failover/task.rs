@@ -5,21 +5,20 @@
 
 use super::host::{TwoReplicaFailover, has_controller};
 use super::rules::{Action, Obstacle, is_granted, may_request, partner};
-use super::status::{action_of, is_any_concerned, is_concerned};
+use super::status::{action_of, concerned_topics, is_any_concerned};
 use crate::command_error::CommandError;
+use crate::leaders::group_id::group_id;
 use crate::metadata::command::{Command, FailoverEnd, FailoverRequest, PartitionFence, TopicId};
 use crate::metadata::state::{ClusterState, Topic};
-use bytes::Bytes;
 use futures_util::future::join_all;
 use logd_proto::rpc::peer as rpc;
-use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::partition::{Pairing, Partition, PartitionRegistry};
 use logd_replication::peers::{HEARTBEAT_CHECK, PeerState, SilentPeers};
 use logd_replication::raft::{DiskId, Fence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 /// Partitions in one metadata command or peer message.
@@ -64,7 +63,7 @@ pub struct TwoReplicaFailoverTask {
 
 impl TwoReplicaFailoverTask {
     pub fn new(host: Arc<TwoReplicaFailover>, registry: Arc<PartitionRegistry>) -> Self {
-        let lineage = host.metadata().borrow().generation;
+        let lineage = host.metadata.view().generation;
         Self {
             host,
             registry,
@@ -76,8 +75,8 @@ impl TwoReplicaFailoverTask {
 
     /// Runs until the broker stops. Without topics that can fail over, it wakes only when the metadata changes.
     pub async fn run(mut self) {
-        let (mut metadata, mut replicas) = (self.host.metadata(), self.registry.changes());
-        let mut leaders = self.host.leader_changes();
+        let (mut metadata, mut replicas) = (self.host.metadata.watch(), self.registry.changes());
+        let mut leaders = self.host.leaders.watch();
         loop {
             let state = metadata.borrow_and_update().clone();
             if !is_any_concerned(&state) {
@@ -90,7 +89,7 @@ impl TwoReplicaFailoverTask {
             leaders.mark_unchanged();
             let connectivity = self.connectivity();
             let is_busy = self.round(&state, &connectivity).await;
-            // A round visits every replica, so all intervals grow with their number.
+            // A round may visit every replica, so all intervals grow with their number.
             let idle = self.registry.scan_interval(IDLE_INTERVAL);
             let interval = if is_busy { idle / 10 } else { idle };
             // Collects a burst of changes into one round.
@@ -106,20 +105,20 @@ impl TwoReplicaFailoverTask {
     }
 
     fn connectivity(&mut self) -> Connectivity {
-        let peer_states = self.host.peer_states().borrow().clone();
+        let peer_states = self.host.detector.states();
         let dead = peer_states
             .iter()
             .filter(|(_, s)| matches!(s, PeerState::Dead { .. }));
         Connectivity {
-            suspects: self.silent.update(&peer_states, self.host.detector()),
+            suspects: self.silent.update(&peer_states, &self.host.detector),
             unreachable: dead.map(|(disk, _)| *disk).collect(),
             has_controller: has_controller(&self.host),
         }
     }
 
     async fn connectivity_changed(&mut self, before: &Connectivity) {
-        let mut peer_states = self.host.peer_states();
-        let mut controller = self.host.metadata_group().role_changes();
+        let mut peer_states = self.host.detector.subscribe();
+        let mut controller = self.host.metadata.group.role_changes();
         while self.connectivity() == *before {
             tokio::select! {
                 biased;
@@ -133,9 +132,8 @@ impl TwoReplicaFailoverTask {
     /// Returns whether another round should follow soon.
     async fn round(&mut self, state: &ClusterState, connectivity: &Connectivity) -> bool {
         let mut work = Work::default();
-        for partition in self.registry.all() {
-            let topic = state.topic_by_id(&partition.topic_id());
-            if let Some(topic) = topic.filter(|topic| is_concerned(state, topic)) {
+        for partition in self.registry.all_of(&concerned_topics(state)) {
+            if let Some(topic) = state.topic_by_id(&partition.topic_id()) {
                 self.plan((state, topic), partition, connectivity, &mut work);
             }
         }
@@ -169,7 +167,7 @@ impl TwoReplicaFailoverTask {
     ) {
         require_last_failover(state, &partition);
         work.ends.extend(end_of(state, topic, &partition));
-        let detector = self.host.detector();
+        let detector = &self.host.detector;
         let is_suspect = |disk| {
             let is_silent = connectivity.suspects.contains(&disk);
             let is_replaced = state.node_of(disk).is_none() && !detector.has_heartbeat_from(disk);
@@ -214,9 +212,9 @@ impl TwoReplicaFailoverTask {
     }
 
     async fn fail_over(&mut self, partitions: &[Arc<Partition>]) {
-        let disk = self.host.disk();
+        let disk = self.host.metadata.disk();
         let mut fenced = fence_all(partitions).await;
-        let detector = self.host.detector();
+        let detector = &self.host.detector;
         fenced.retain(|(partition, fence)| {
             let may = may_request(disk, fence, |partner| detector.has_heartbeat_from(partner));
             if !may {
@@ -238,14 +236,19 @@ impl TwoReplicaFailoverTask {
         });
         let command = Command::FailOver(FailoverRequest {
             disk,
-            start: self.host.start(),
+            start: self.host.storage.identity().start,
             lineage: self.lineage,
             number: self.last_request,
             partitions: fences.collect(),
         });
         // No deadline: the request may be granted at any later time, so the fences must stand until it is decided.
         loop {
-            match timeout(PROPOSAL_TIMEOUT, self.host.propose(command.clone())).await {
+            match timeout(
+                PROPOSAL_TIMEOUT,
+                self.host.metadata.propose(command.clone()),
+            )
+            .await
+            {
                 Ok(Ok(())) => break,
                 Ok(Err(CommandError::Refused(why))) => {
                     break warn!(%why, "the failover request was refused");
@@ -263,7 +266,7 @@ impl TwoReplicaFailoverTask {
 
     /// Continues alone where that was granted, and lifts all fences.
     async fn settle(&self, fenced: Vec<(Arc<Partition>, Fence)>) {
-        let (disk, state) = (self.host.disk(), self.host.metadata().borrow().clone());
+        let (disk, state) = (self.host.metadata.disk(), self.host.metadata.view());
         let mut settling = Vec::new();
         for (partition, fence) in &fenced {
             settling.push(settle_one(disk, &state, partition, fence));
@@ -273,7 +276,7 @@ impl TwoReplicaFailoverTask {
             *partners.entry(partner).or_default() += 1;
         }
         for (partner, partitions) in partners {
-            self.host.on_failover(partner);
+            self.host.flapping.lock().record(partner, Instant::now());
             let without_broker = state.node_of(partner);
             warn!(
                 partitions,
@@ -283,15 +286,9 @@ impl TwoReplicaFailoverTask {
     }
 
     async fn ask_leader(&self, leader: DiskId, partitions: &[Arc<Partition>]) {
-        let groups = partitions.iter().map(|partition| rpc::GroupId {
-            topic_id: Bytes::copy_from_slice(partition.topic_id().as_bytes()),
-            partition: partition.index() as u32,
-            generation: partition.generation(),
-        });
-        let groups = groups.collect();
-        let request = Body::ReplicaStatusRequest(rpc::ReplicaStatusRequest { groups });
-        let response = self.host.call(leader, request, PEER_TIMEOUT).await;
-        let Ok(Body::ReplicaStatusResponse(response)) = response else {
+        let groups = partitions.iter().map(|p| group_id(p)).collect();
+        let request = rpc::ReplicaStatusRequest { groups };
+        let Ok(response) = self.host.peers.call(leader, request, PEER_TIMEOUT).await else {
             return;
         };
         for (partition, status) in partitions.iter().zip(response.statuses) {
@@ -304,7 +301,7 @@ impl TwoReplicaFailoverTask {
     async fn record_ends(&self, ends: &[FailoverEnd]) {
         for batch in ends.chunks(BATCH_MAX) {
             let ends = batch.to_vec();
-            let proposal = self.host.propose(Command::EndFailovers { ends });
+            let proposal = self.host.metadata.propose(Command::EndFailovers { ends });
             // The next round proposes again what is not recorded.
             if let Ok(Ok(())) = timeout(PEER_TIMEOUT, proposal).await {
                 info!(

@@ -127,13 +127,13 @@ impl MetadataFreshness {
     }
 
     async fn fetch_from(&self, peer: DiskId) {
-        let request = Body::MetadataFetchRequest(MetadataFetchRequest {});
-        let MetadataFetchResponse { index, state } =
-            match self.peers.request(peer, request, FETCH_TIMEOUT).await {
-                Ok(Body::MetadataFetchResponse(response)) => response,
-                Ok(_) => return debug!(peer, "a peer does not send its metadata"),
-                Err(error) => return debug!(peer, %error, "cannot fetch the metadata"),
-            };
+        let response = self
+            .peers
+            .call(peer, MetadataFetchRequest {}, FETCH_TIMEOUT);
+        let MetadataFetchResponse { index, state } = match response.await {
+            Ok(response) => response,
+            Err(error) => return debug!(peer, %error, "cannot fetch the metadata"),
+        };
         let Some(publisher) = self.metadata.publisher.upgrade() else {
             return;
         };

@@ -1,64 +1,63 @@
 //! Asks leaders for the commit index of followers that have records above their high watermark, and make no progress.
 //!
 //! A follower restarts with the commit index of its last checkpoint, and an idle leader sends nothing. The follower would
-//! hide the later records from the consumers in its rack until the next write. A leader of any release responds to a
-//! pre-vote request with a heartbeat to its followers, which carries the index.
+//! hide the later records from the consumers in its rack until the next write.
 
-use super::election::{ElectionHost, GROUPS_PER_REQUEST_MAX, group_id};
-use futures_util::future::join_all;
-use logd_proto::rpc::peer as rpc;
-use logd_replication::partition::PartitionRegistry;
+use super::election::send_heartbeats;
+use super::group_id::{GROUPS_PER_MESSAGE_MAX, PartitionKey, find_replica, group_id, key_of};
+use super::manager::LeadershipManager;
+use logd_proto::rpc::peer::{CommitIndexRequest, GroupId};
+use logd_replication::partition::Partition;
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use std::time::Duration;
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs until it is dropped.
-pub async fn request_missing_commits(
-    host: Arc<dyn ElectionHost>,
-    registry: Arc<PartitionRegistry>,
-) {
-    // The high watermarks of the replicas that had later records at the previous check.
-    let mut waiting = HashMap::new();
-    loop {
-        let previous = std::mem::take(&mut waiting);
-        let mut by_leader: BTreeMap<DiskId, Vec<rpc::GroupId>> = BTreeMap::new();
-        for partition in registry.all() {
-            tokio::task::coop::consume_budget().await;
-            let (key, offsets) = (
-                (partition.topic_id(), partition.index()),
-                partition.offsets(),
-            );
-            if offsets.high_watermark == offsets.log_end {
-                continue;
-            }
-            waiting.insert(key, offsets.high_watermark);
-            let own = partition.election_state();
-            let is_stuck = own.fresh || previous.get(&key) == Some(&offsets.high_watermark);
-            if let Some(leader) = own
-                .leader
-                .filter(|leader| is_stuck && *leader != host.disk())
-            {
-                let group = group_id(key, partition.generation());
-                by_leader.entry(leader).or_default().push(group);
+/// Finds those followers in the replica controller's periodic scans.
+#[derive(Default)]
+pub(crate) struct StuckFollowers {
+    /// The high watermarks of the replicas that have later records, in the previous scan and in this one.
+    previous: HashMap<PartitionKey, i64>,
+    current: HashMap<PartitionKey, i64>,
+    by_leader: BTreeMap<DiskId, Vec<GroupId>>,
+}
+
+impl StuckFollowers {
+    pub fn visit(&mut self, partition: &Partition) {
+        let (key, offsets) = (key_of(partition), partition.offsets());
+        if offsets.high_watermark == offsets.log_end {
+            return;
+        }
+        self.current.insert(key, offsets.high_watermark);
+        let own = partition.election_state();
+        let is_stuck = own.fresh || self.previous.get(&key) == Some(&offsets.high_watermark);
+        if let Some(leader) = own.leader.filter(|_| is_stuck) {
+            let groups = self.by_leader.entry(leader).or_default();
+            groups.push(group_id(partition));
+        }
+    }
+
+    /// Ends a scan. The next one repeats a request that fails.
+    pub fn send_requests(&mut self, leadership: &LeadershipManager) {
+        self.previous = std::mem::take(&mut self.current);
+        let by_leader = std::mem::take(&mut self.by_leader).into_iter();
+        for (leader, groups) in by_leader.filter(|(disk, _)| leadership.detector.is_alive(*disk)) {
+            for groups in groups.chunks(GROUPS_PER_MESSAGE_MAX).map(Vec::from) {
+                let (peers, disk) = (leadership.peers.clone(), leadership.metadata.disk());
+                let request = CommitIndexRequest { disk, groups };
+                tokio::spawn(async move { peers.call(leader, request, REQUEST_TIMEOUT).await });
             }
         }
-        by_leader.retain(|leader, _| host.detector().is_alive(*leader));
-        let mut requests = Vec::new();
-        for (leader, groups) in by_leader {
-            for part in groups.chunks(GROUPS_PER_REQUEST_MAX) {
-                let request = rpc::Orphans {
-                    disk: host.disk(),
-                    groups: part.to_vec(),
-                };
-                requests.push(host.pre_vote(leader, request, REQUEST_TIMEOUT));
-            }
-        }
-        // The next check repeats a request that failed.
-        drop(join_all(requests).await);
-        tokio::time::sleep(registry.scan_interval(CHECK_INTERVAL)).await;
+    }
+}
+
+impl LeadershipManager {
+    pub(crate) fn send_commit_indexes(&self, groups: &[GroupId]) {
+        let replicas = groups
+            .iter()
+            .filter_map(|g| find_replica(&self.registry, g));
+        let led = replicas.filter(|p| p.election_state().leads && p.lease().reaches_majority());
+        led.for_each(send_heartbeats);
     }
 }

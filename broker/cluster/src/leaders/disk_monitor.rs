@@ -6,13 +6,14 @@
 //! A Raft group that waits for a stalled disk cannot make a transfer, and a follower has nothing to transfer.
 //! Such a broker also suspends its heartbeats, which starts the usual elections and failovers.
 
-use super::election::ElectionHost;
 use super::manager::LeadershipManager;
 use super::policy::stall::{DiskStall, STALL_CHECK_INTERVAL, has_healthy_majority};
+use super::policy::transfer::TransferReason;
 use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -85,7 +86,10 @@ pub async fn monitor_slow_disk(
         let full = !disk.space().accepting;
         let slow = full || syncs.are_slow();
         detector.set_own_disk_slow(slow);
-        let has_changed = is_degraded.send_if_modified(|was| std::mem::replace(was, slow) != slow);
+        let has_changed = is_degraded.swap(slow, Ordering::Relaxed) != slow;
+        if has_changed {
+            leadership.queue.request_scan();
+        }
         match (has_changed, slow) {
             (true, true) => warn!(
                 full,
@@ -98,14 +102,13 @@ pub async fn monitor_slow_disk(
     }
 }
 
-/// Runs until it is dropped. `on_suspend` is called when the heartbeats stop.
+/// Runs until it is dropped.
 pub async fn monitor_stalled_disk(
-    host: Arc<dyn ElectionHost>,
+    leadership: Arc<LeadershipManager>,
     syncs: Arc<SyncLatencies>,
     disk: Disk,
-    on_suspend: impl Fn(),
 ) {
-    let detector = host.detector();
+    let detector = &leadership.detector;
     let (mut oldest, mut stall) = (None, DiskStall::default());
     loop {
         tokio::time::sleep(STALL_CHECK_INTERVAL).await;
@@ -135,7 +138,12 @@ pub async fn monitor_stalled_disk(
             );
         }
         if !detector.suspend_heartbeats(is_replaceable) && is_replaceable {
-            on_suspend();
+            let leadership = leadership.clone();
+            // It fails at once on a broker that is not the controller.
+            tokio::spawn(async move {
+                let reason = TransferReason::StalledDisk;
+                leadership.transfer_controller(reason, |_| true).await
+            });
         }
     }
 }

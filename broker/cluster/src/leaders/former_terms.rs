@@ -3,10 +3,9 @@
 //! That matters only on an older copy of a disk, which an operator has accepted. Other partitions learn their term from
 //! their peers. These would lead in an earlier term, whose claims the other brokers ignore.
 
+use super::group_id::decode_key;
 use super::manager::LeadershipManager;
-use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
-use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::raft::reelect_after;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +19,12 @@ impl LeadershipManager {
         if !self.registry.all().iter().any(|p| p.raft().is_only_voter()) {
             return;
         }
-        let node_id = self.metadata.node_id();
+        let request = rpc::ClaimsRequest {
+            node_id: self.metadata.node_id(),
+            ..rpc::ClaimsRequest::default()
+        };
         for peer in self.detector.live_peers() {
-            let request = Body::ClaimsRequest(rpc::ClaimsRequest { node_id });
-            if let Ok(Body::Leaders(claims)) = self.peers.request(peer, request, TIMEOUT).await {
+            if let Ok(claims) = self.peers.call(peer, request, TIMEOUT).await {
                 for claim in claims.leaders {
                     self.pass_term(&claim).await;
                 }
@@ -32,8 +33,8 @@ impl LeadershipManager {
     }
 
     async fn pass_term(&self, claim: &rpc::Leader) -> Option<()> {
-        let topic = Uuid::from_bytes(claim.topic_id[..].try_into().ok()?);
-        let replica = self.registry.get(&topic, claim.partition as i32)?;
+        let (topic, index) = decode_key(&claim.topic_id, claim.partition)?;
+        let replica = self.registry.get(&topic, index)?;
         // A partition that has gained replicas since must not be led from this copy.
         let is_behind = claim.voters == [self.metadata.disk()]
             && claim.generation == replica.generation()

@@ -1,20 +1,18 @@
 //! The state that this module's tasks share, and the lookup of a partition's leader.
 
-use super::election::ElectionHost;
 use super::policy::first_election::FirstElectionDeadlines;
+use super::queue::{LeaderlessQueue, ReplicaQueue};
 use super::table::{Claim, LeaderTable};
 use crate::liveness::BrokerLiveness;
 use crate::metadata_client::MetadataClient;
-use futures_util::future::BoxFuture;
-use logd_base::watch;
 use logd_proto::Uuid;
-use logd_proto::rpc::peer as rpc;
-use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::partition::{Partition, PartitionRegistry};
-use logd_replication::peers::{FailureDetector, PeerStates, Peers};
-use logd_replication::raft::{CallError, DiskId};
+use logd_replication::peers::{FailureDetector, Peers};
+use logd_replication::raft::DiskId;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 
@@ -34,11 +32,17 @@ pub struct LeadershipManager {
     pub(crate) registry: Arc<PartitionRegistry>,
     /// Whether the stale-disk check has ended.
     pub(crate) may_vote: Arc<dyn Fn() -> bool + Send + Sync>,
-    /// Wakes the scan for leaderless partitions.
-    pub(crate) leaderless_reported: Notify,
+    pub queue: Arc<ReplicaQueue>,
+    pub(crate) leaderless: LeaderlessQueue,
+    /// The topics in which the replica controller has found work for the reconciler's next round.
+    pub(crate) unreconciled: Mutex<BTreeSet<Uuid>>,
+    /// Some of that work should not wait for the round.
+    pub(crate) needs_reconciler: Notify,
     pub(crate) first_elections: Mutex<FirstElectionDeadlines>,
     /// Whether this broker's disk is slow or full, so that it gives its leaderships away.
-    pub(crate) disk_is_degraded: watch::Sender<bool>,
+    pub(crate) disk_is_degraded: AtomicBool,
+    /// Each running [`Self::transfer_all`] holds a clone.
+    pub(crate) shutdowns: Arc<()>,
 }
 
 impl LeadershipManager {
@@ -106,53 +110,9 @@ impl LeadershipManager {
         let announced = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announced);
         announced.await.ok().flatten()
     }
-}
 
-impl ElectionHost for LeadershipManager {
-    fn disk(&self) -> DiskId {
-        self.metadata.disk()
-    }
-
-    fn may_vote(&self) -> bool {
-        (self.may_vote)()
-    }
-
-    fn peer_states(&self) -> watch::Receiver<PeerStates> {
-        self.detector.subscribe()
-    }
-
-    fn detector(&self) -> &FailureDetector {
-        &self.detector
-    }
-
-    fn leaderless_reported(&self) -> &Notify {
-        &self.leaderless_reported
-    }
-
-    fn pre_vote(
-        &self,
-        peer: DiskId,
-        request: rpc::Orphans,
-        timeout: Duration,
-    ) -> BoxFuture<'static, Result<rpc::Outlooks, CallError>> {
-        let peers = self.peers.clone();
-        Box::pin(async move {
-            match peers.request(peer, Body::Orphans(request), timeout).await? {
-                Body::Outlooks(response) => Ok(response),
-                _ => Err(CallError::Refused {
-                    to: peer,
-                    why: "it answers something else".into(),
-                }),
-            }
-        })
-    }
-
-    fn has_claim(&self, partition: &Partition, term: u64) -> bool {
-        let claim = self.leaders.get(&partition.topic_id(), partition.index());
-        claim.is_some_and(|claim| (claim.generation, claim.term) == (partition.generation(), term))
-    }
-
-    fn preference(&self, partition: &Partition) -> Vec<DiskId> {
+    /// The disks of a partition's target replicas, the preferred leader's first.
+    pub(super) fn preference(&self, partition: &Partition) -> Vec<DiskId> {
         let view = self.metadata.view();
         let topic = view.topic_by_id(&partition.topic_id());
         let replicas = topic.and_then(|t| t.partitions.get(partition.index() as usize));

@@ -3,13 +3,12 @@
 //! The failure detector does not prove it. A peer counts as alive through 1.5 s of packet loss, the two directions of a link
 //! reconnect independently, and heartbeats report a paused disk only after seconds.
 
+use super::group_id::find_replica;
 use super::manager::LeadershipManager;
 use super::policy::transfer::Readiness;
 use crate::metadata::machine::METADATA_TOPIC;
 use futures_util::future::BoxFuture;
-use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
-use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::partition::StandbyState;
 use logd_replication::raft::{CAUGHT_UP_WITHIN, DiskId, Members, ProposeError};
 use std::time::Duration;
@@ -73,17 +72,20 @@ impl LeadershipManager {
     }
 
     async fn probe(&self, group: &LedGroup<'_>, peer: DiskId) -> Readiness {
-        let request = Body::TransferProbe(rpc::TransferProbe {
-            group: Some(group.id.clone()),
-        });
-        match self.peers.request(peer, request, PROBE_TIMEOUT).await {
-            Ok(Body::TransferProbeResponse(response)) => match response {
-                _ if response.stopping => Readiness::Stopping,
+        let group_id = Some(group.id.clone());
+        let request = rpc::TransferProbe { group: group_id };
+        match self.peers.call(peer, request, PROBE_TIMEOUT).await {
+            Ok(response) => match response {
+                _ if response.stopping => {
+                    // Its heartbeats may say so only later.
+                    self.detector.record_stopping(peer, true);
+                    Readiness::Stopping
+                }
                 _ if !response.ready => Readiness::Pending,
                 _ if response.loading && group.has_standby => Readiness::Loading,
                 _ => Readiness::Ready,
             },
-            _ => Readiness::Pending,
+            Err(_) => Readiness::Pending,
         }
     }
 
@@ -92,19 +94,14 @@ impl LeadershipManager {
         request: rpc::TransferProbe,
     ) -> rpc::TransferProbeResponse {
         let group = request.group.unwrap_or_default();
-        let topic = <[u8; 16]>::try_from(&group.topic_id[..]).ok();
-        let replica = topic.and_then(|topic| {
-            self.registry
-                .get(&Uuid::from_bytes(topic), group.partition as i32)
-        });
-        let replica = replica.filter(|replica| replica.generation() == group.generation);
+        let replica = find_replica(&self.registry, &group);
         let flushed = async {
             match &replica {
                 // Further writes would only pile up.
                 _ if self.detector.is_stopping() || self.detector.own_disk_is_stalled() => false,
                 Some(replica) => replica.raft().can_campaign_and_flush().await,
                 None => {
-                    topic == Some(METADATA_TOPIC)
+                    group.topic_id == METADATA_TOPIC[..]
                         && self.metadata.group.can_campaign_and_flush().await
                 }
             }

@@ -1,14 +1,15 @@
 //! Leadership transfers that an operator or the balancer requests on any broker.
 
+use super::group_id::decode_key;
 use super::manager::LeadershipManager;
-use super::policy::transfer::TransferReason;
+use super::queue::RequestedTransfer;
 use super::table::Claim;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
-use logd_proto::rpc::peer::envelope::Body;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// Longer than Raft's transfer timeout, because the target is checked and entries in flight are committed
 /// first.
@@ -82,15 +83,13 @@ impl LeadershipManager {
             let result = if leader.replica == self.metadata.disk() {
                 self.handle_transfer_request(&request).await
             } else {
-                let body = Body::HandOver(request);
-                let response = self
+                match self
                     .peers
-                    .request(leader.replica, body, TRANSFER_TIMEOUT)
-                    .await;
-                match response {
-                    Ok(Body::HandedOver(h)) if h.refused.is_empty() => Ok(()),
-                    Ok(Body::HandedOver(h)) => Err(h.refused),
-                    Ok(_) => Err("it gave an unexpected answer".into()),
+                    .call(leader.replica, request, TRANSFER_TIMEOUT)
+                    .await
+                {
+                    Ok(response) if response.refused.is_empty() => Ok(()),
+                    Ok(response) => Err(response.refused),
                     Err(error) => Err(error.to_string()),
                 }
             };
@@ -105,21 +104,22 @@ impl LeadershipManager {
         })
     }
 
-    /// Carries out a requested transfer of a partition that this broker leads.
+    /// Has the replica controller transfer a partition that this broker leads.
     pub(crate) async fn handle_transfer_request(
         &self,
         request: &rpc::HandOver,
     ) -> Result<(), String> {
-        let topic = <[u8; 16]>::try_from(&request.topic_id[..])
-            .map_err(|_| "a topic id has 16 bytes".to_owned())?;
-        let index = request.partition as i32;
-        let partition = self.registry.get(&Uuid::from_bytes(topic), index);
-        let partition = partition.ok_or("this broker has no replica of it")?;
-        let result = self.transfer_partition(&partition, TransferReason::Requested, |disk| {
-            disk == request.to
+        let key = decode_key(&request.topic_id, request.partition);
+        let replica = key.and_then(|(topic, index)| self.registry.get(&topic, index));
+        let replica = replica.ok_or("this broker has no replica of it")?;
+        let ((result, outcome), to) = (oneshot::channel(), request.to);
+        self.queue.request_transfer(RequestedTransfer {
+            replica,
+            to,
+            result,
         });
-        match tokio::time::timeout(TRANSFER_TIMEOUT, result).await {
-            Ok(result) => result.map_err(|e| e.to_string()),
+        match tokio::time::timeout(TRANSFER_TIMEOUT, outcome).await {
+            Ok(outcome) => outcome.unwrap_or_else(|_| Err("it was interrupted; try again".into())),
             Err(_) => Err(format!("timed out after {TRANSFER_TIMEOUT:?}")),
         }
     }

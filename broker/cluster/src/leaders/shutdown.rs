@@ -1,15 +1,13 @@
-//! Gives away a stopping broker's leaderships, and keeps it running until they have successors.
+//! Keeps a stopping broker running until the replica controller has given its leaderships away, and they have successors.
 
+use super::group_id::{PartitionKey, key_of};
 use super::manager::LeadershipManager;
-use super::policy::transfer::{ShutdownStep, StoppingReplica, TransferReason, shutdown_step};
+use super::policy::transfer::{StoppingReplica, TransferReason};
 use super::transfer::TransferError;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use logd_proto::Uuid;
 use logd_replication::partition::Partition;
 use logd_replication::raft::DiskId;
-use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,31 +17,13 @@ use tracing::{debug, info, warn};
 /// makes a client back off. A transfer to this broker that was decided just before its shutdown also arrives in this time.
 const REDIRECT_TIME: Duration = Duration::from_millis(250);
 
-/// Few enough that each transfer is quick, and enough that they share flushes.
-const CONCURRENT_TRANSFERS_MAX: usize = 64;
-
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A shutdown waits for these polls, so with many replicas they are this much more frequent than a background scan.
 const POLLS_PER_SCAN: u32 = 40;
 
-#[derive(Default)]
-struct ShutdownProgress {
-    /// The last term in which this broker has led each partition.
-    led: BTreeMap<(Uuid, i32), u64>,
-    /// Peers that have refused a probe because they are stopping. Their heartbeats may say so only later.
-    stopping: BTreeSet<DiskId>,
-    /// How often a partition's probes have timed out.
-    timeouts: BTreeMap<(Uuid, i32), u32>,
-}
-
-impl ShutdownProgress {
-    fn record(&mut self, outcome: Result<(), TransferError>) {
-        if let Err(TransferError::Stopping(peer)) = outcome {
-            self.stopping.insert(peer);
-        }
-    }
-}
+/// The last term in which this broker has led each partition.
+type LedTerms = BTreeMap<PartitionKey, u64>;
 
 impl LeadershipManager {
     /// Tells the peers to give this broker no leadership. It still votes.
@@ -51,19 +31,23 @@ impl LeadershipManager {
         self.detector.set_stopping();
     }
 
+    /// Whether [`Self::transfer_all`] is running.
+    pub(crate) fn is_giving_up_all(&self) -> bool {
+        Arc::strong_count(&self.shutdowns) > 1
+    }
+
     /// Transfers all leaderships, until each partition has another leader or cannot have one. Partitions that remain after
     /// `limit` hold an election when this broker is gone.
     pub fn transfer_all(&self, limit: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let mut progress = ShutdownProgress::default();
-            let has_ended = timeout(limit, self.transfer_until_done(&mut progress))
+            let (_running, mut led) = (self.shutdowns.clone(), LedTerms::new());
+            let has_ended = timeout(limit, self.await_successors(&mut led))
                 .await
                 .is_ok();
-            let moved = progress
-                .led
+            let moved = led
                 .iter()
                 .filter(|(key, term)| self.has_successor(**key, **term));
-            let (handed, of) = (moved.count(), progress.led.len());
+            let (handed, of) = (moved.count(), led.len());
             match has_ended {
                 true if of == 0 => debug!(handed, "no leadership to transfer"),
                 true => info!(handed, of, "leadership transferred"),
@@ -76,27 +60,17 @@ impl LeadershipManager {
         })
     }
 
-    async fn transfer_until_done(&self, progress: &mut ShutdownProgress) {
+    async fn await_successors(&self, led: &mut LedTerms) {
+        self.queue.request_scan();
         let mut idle_since = Instant::now();
         loop {
             let mut shared = self.registry.all();
             shared.retain(|partition| !partition.raft().is_only_voter());
-            let (has_shared, mut is_waiting, mut due) = (!shared.is_empty(), false, Vec::new());
-            for partition in shared {
-                match shutdown_step(self.observe(&partition, progress)) {
-                    ShutdownStep::Transfer => due.push(partition),
-                    ShutdownStep::Wait => is_waiting = true,
-                    ShutdownStep::Done => {}
-                }
-            }
-            let has_transfers = !due.is_empty();
-            self.transfer_round(due, progress).await;
-            let keeps_controller = self.give_up_controller(progress).await;
-            if has_transfers || is_waiting || keeps_controller {
+            let replicas = shared.iter().map(|partition| self.observe(partition, led));
+            let unfinished = replicas.filter(|replica| !replica.is_done()).count();
+            if self.give_up_controller().await || unfinished > 0 {
                 idle_since = Instant::now();
-            } else if !has_shared && progress.led.is_empty()
-                || idle_since.elapsed() >= REDIRECT_TIME
-            {
+            } else if shared.is_empty() && led.is_empty() || idle_since.elapsed() >= REDIRECT_TIME {
                 return;
             }
             sleep(POLL_INTERVAL.max(self.registry.scan_interval(Duration::ZERO) / POLLS_PER_SCAN))
@@ -104,24 +78,20 @@ impl LeadershipManager {
         }
     }
 
-    fn observe(&self, partition: &Partition, progress: &mut ShutdownProgress) -> StoppingReplica {
+    fn observe(&self, partition: &Partition, led: &mut LedTerms) -> StoppingReplica {
         let (me, raft) = (self.metadata.disk(), partition.raft());
-        let (key, role) = ((partition.topic_id(), partition.index()), raft.role());
+        let (key, role) = (key_of(partition), raft.role());
         let leads = role.leader == Some(me) && partition.election_state().leads;
         if leads {
-            progress.led.insert(key, role.term);
+            led.insert(key, role.term);
         }
         let is_candidate = |disk: &DiskId| {
-            *disk != me
-                && !progress.stopping.contains(disk)
-                && TransferReason::Shutdown.accepts(self.detector.health(*disk))
+            *disk != me && TransferReason::Shutdown.accepts(self.detector.health(*disk))
         };
         StoppingReplica {
             leads,
-            is_in_transition: partition.lease().is_transferring()
-                || !leads && role.expected == Some(me),
-            lacks_successor: progress
-                .led
+            is_in_transition: partition.lease().is_transferring() || role.expected == Some(me),
+            lacks_successor: led
                 .get(&key)
                 .is_some_and(|term| !self.has_successor(key, *term)),
             has_candidate: raft.voter_sets().iter().flatten().any(is_candidate),
@@ -129,50 +99,18 @@ impl LeadershipManager {
         }
     }
 
-    fn has_successor(&self, (topic, index): (Uuid, i32), term: u64) -> bool {
+    fn has_successor(&self, (topic, index): PartitionKey, term: u64) -> bool {
         let claim = self.leaders.get_shared(&topic, index);
         claim.is_some_and(|claim| claim.term > term && claim.node != self.metadata.node_id())
     }
 
-    /// A follower whose probe times out is passed over for the rest of the round, and that partition goes last in the next.
-    /// Otherwise its partitions would use up the time of those that could move.
-    async fn transfer_round(
-        &self,
-        mut partitions: Vec<Arc<Partition>>,
-        progress: &mut ShutdownProgress,
-    ) {
-        let key = |partition: &Partition| (partition.topic_id(), partition.index());
-        partitions.sort_by_key(|partition| progress.timeouts.get(&key(partition)).copied());
-        let excluded = &Mutex::new(progress.stopping.clone());
-        let transfers = futures_util::stream::iter(partitions).map(|partition| async move {
-            let is_allowed = |disk| !excluded.lock().contains(&disk);
-            let outcome = self.transfer_partition(&partition, TransferReason::Shutdown, is_allowed).await;
-            if let Err(error) = &outcome {
-                debug!(topic = partition.topic(), partition = partition.index(), %error, "leadership transfer failed");
-            }
-            (key(&partition), outcome)
-        });
-        let mut transfers = transfers.buffer_unordered(CONCURRENT_TRANSFERS_MAX);
-        while let Some((key, outcome)) = transfers.next().await {
-            if let Err(TransferError::NotReady(follower)) = outcome {
-                excluded.lock().insert(follower);
-                *progress.timeouts.entry(key).or_default() += 1;
-            }
-            progress.record(outcome);
-        }
-    }
-
     /// Returns whether this broker is still the controller, although another could be.
-    async fn give_up_controller(&self, progress: &mut ShutdownProgress) -> bool {
+    async fn give_up_controller(&self) -> bool {
         if !self.metadata.group.is_serving() {
             return false;
         }
-        let is_allowed = |disk| !progress.stopping.contains(&disk);
-        let outcome = self
-            .transfer_controller(TransferReason::Shutdown, is_allowed)
-            .await;
-        let may_retry = !matches!(outcome, Err(TransferError::NoCandidate));
-        progress.record(outcome);
+        let outcome = self.transfer_controller(TransferReason::Shutdown, |_| true);
+        let may_retry = !matches!(outcome.await, Err(TransferError::NoCandidate));
         may_retry && self.metadata.group.is_serving()
     }
 }

@@ -3,22 +3,17 @@
 //! Only partitions with recent writes are visited, so idle ones cost nothing. The same partitions are passed on to the
 //! periodic check of the ISR.
 
-use super::claims::ClaimQueue;
-use super::election::ElectionHost;
+use super::manager::LeadershipManager;
 use super::policy::stall::{STALL_CHECK_INTERVAL, WriteStallDetector};
 use super::policy::transfer::TransferReason;
-use logd_replication::partition::PartitionRegistry;
 use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::warn;
 
 /// Runs until it is dropped.
-pub async fn monitor_stalled_writes(
-    host: Arc<dyn ElectionHost>,
-    registry: Arc<PartitionRegistry>,
-    claims: Arc<ClaimQueue>,
-) {
-    let (me, detector) = (host.disk(), host.detector());
+pub async fn monitor_stalled_writes(leadership: Arc<LeadershipManager>) {
+    let (me, detector) = (leadership.metadata.disk(), &leadership.detector);
+    let registry = &leadership.registry;
     let mut stalls = WriteStallDetector::default();
     loop {
         if stalls.waiting().next().is_none() {
@@ -28,7 +23,7 @@ pub async fn monitor_stalled_writes(
         let now = Instant::now();
         stalls.expire_resignations(now);
         let mut keys = registry.take_active();
-        claims.record_writes(keys.iter().copied());
+        leadership.queue.record_writes(keys.iter().copied());
         keys.extend(stalls.waiting());
         for key in keys {
             let Some(partition) = registry.get(&key.0, key.1) else {
@@ -52,7 +47,7 @@ pub async fn monitor_stalled_writes(
                     "the leader commits nothing although its followers are healthy; it resigns"
                 );
                 partition.resign(successor);
-                host.leaderless_reported().notify_one();
+                leadership.leaderless.report(&partition);
             }
             if decision.abort_writes {
                 partition.writer().abort_writes();

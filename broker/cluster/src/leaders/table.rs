@@ -1,40 +1,30 @@
-//! Every partition's leader as this broker knows it, and the publication of its own claims.
+//! Every partition's leader as this broker knows it.
 //!
-//! Of two claims, the later generation wins, and within a generation the higher term. Each peer is sent changes
-//! as they occur, and all claims when it reconnects.
+//! Of two claims, the later generation wins, then the higher term, and then the later version. Each broker numbers the
+//! changes of its own claims, and the numbers travel with them. So any broker can tell a peer which claims of a third it lacks.
 
+use super::group_id::{GROUPS_PER_MESSAGE_MAX, PartitionKey, decode_key};
 use crate::metadata::diff::differences;
 use crate::metadata::state::ClusterState;
 use crate::metadata::topic::TopicMap;
 use bytes::Bytes;
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer as rpc;
-use logd_proto::rpc::peer::envelope::Body;
-use logd_replication::peers::{PeerStates, Peers};
 use logd_replication::raft::DiskId;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::future::Future;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, timeout};
 
-/// The most claims in one message, which then has some hundred kilobytes.
-const CLAIMS_PER_REQUEST_MAX: usize = 4_096;
-
-/// How long a peer may take to accept claims. After that, it is sent all claims again.
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A message that a peer did not accept is sent again after this.
-const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// How long a peer's request waits for new claims.
+pub(super) const CLAIMS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// How long the claims of a topic wait for its metadata.
 const UNKNOWN_TOPIC_RETENTION: Duration = Duration::from_secs(3_600);
-
-type Key = (Uuid, i32);
 
 /// A leader's announcement that it leads a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,97 +82,209 @@ impl Claim {
     }
 }
 
-/// The change number before the first change. It is not 0, which means that a peer has been sent nothing yet.
-const NO_CHANGE: u64 = 1;
+/// A point in the history of one broker's claims. The default stands for none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClaimVersion {
+    /// The start counter of the broker's process.
+    pub start: u64,
+    pub change: u64,
+}
+
+impl ClaimVersion {
+    pub fn of(&rpc::Leaders { start, change, .. }: &rpc::Leaders) -> Self {
+        Self { start, change }
+    }
+}
+
+/// How another broker's claims have arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// They follow this version, which this broker has asked for.
+    Fetched(ClaimVersion),
+    /// Their broker has sent them unasked.
+    Announced,
+}
 
 #[derive(Debug)]
+struct ClaimEntry {
+    claim: Arc<Claim>,
+    /// The disk of the broker that has made it.
+    disk: DiskId,
+    version: ClaimVersion,
+}
+
+/// The claims that one process has made, and that still hold.
+#[derive(Debug, Default)]
+struct ClaimLog {
+    /// No change up to this one is missing.
+    complete: ClaimVersion,
+    by_change: BTreeMap<u64, PartitionKey>,
+}
+
+#[derive(Debug, Default)]
 struct ClaimMap {
     /// By topic and partition.
-    claims: HashMap<Uuid, BTreeMap<i32, Arc<Claim>>>,
+    claims: HashMap<Uuid, BTreeMap<i32, ClaimEntry>>,
+    logs: BTreeMap<DiskId, ClaimLog>,
     /// The topics of the last metadata.
     topics: TopicMap,
     /// The other topics that have claims, and when a change of the metadata first found them.
     unknown_since: HashMap<Uuid, Option<Instant>>,
-    /// Own claims that have changed, with the number of the change.
-    changes: BTreeMap<u64, Key>,
-    last_change: u64,
-}
-
-impl Default for ClaimMap {
-    fn default() -> Self {
-        Self {
-            claims: HashMap::new(),
-            topics: TopicMap::new(),
-            unknown_since: HashMap::new(),
-            changes: BTreeMap::new(),
-            last_change: NO_CHANGE,
-        }
-    }
 }
 
 impl ClaimMap {
-    fn get(&self, (topic, index): &Key) -> Option<&Arc<Claim>> {
+    fn get(&self, (topic, index): &PartitionKey) -> Option<&ClaimEntry> {
         self.claims.get(topic)?.get(index)
     }
 
-    fn insert(&mut self, (topic, index): Key, claim: Claim) {
-        if !self.topics.contains_key(&topic) {
-            self.unknown_since.entry(topic).or_default();
+    fn insert(&mut self, key: PartitionKey, claim: Claim, disk: DiskId, version: ClaimVersion) {
+        if !self.topics.contains_key(&key.0) {
+            self.unknown_since.entry(key.0).or_default();
         }
-        self.claims
-            .entry(topic)
-            .or_default()
-            .insert(index, Arc::new(claim));
+        let entry = ClaimEntry {
+            claim: Arc::new(claim),
+            disk,
+            version,
+        };
+        if let Some(old) = self.claims.entry(key.0).or_default().insert(key.1, entry) {
+            self.remove_from_log(&old);
+        }
+        if let Some(log) = self.log_of(disk, version) {
+            log.by_change.insert(version.change, key);
+        }
     }
 
-    fn iter(&self) -> impl Iterator<Item = (Key, &Arc<Claim>)> {
-        let topics = self.claims.iter();
-        topics.flat_map(|(topic, claims)| {
-            claims
-                .iter()
-                .map(|(index, claim)| ((*topic, *index), claim))
+    fn remove_topic(&mut self, topic: &Uuid) {
+        for entry in self.claims.remove(topic).unwrap_or_default().values() {
+            self.remove_from_log(entry);
+        }
+    }
+
+    fn remove_from_log(&mut self, entry: &ClaimEntry) {
+        if let Some(log) = self.log_of(entry.disk, entry.version) {
+            log.by_change.remove(&entry.version.change);
+        }
+    }
+
+    fn log_of(&mut self, disk: DiskId, version: ClaimVersion) -> Option<&mut ClaimLog> {
+        let log = self.logs.get_mut(&disk);
+        log.filter(|log| log.complete.start == version.start)
+    }
+
+    /// Begins a new log if the disk has another process.
+    fn open_log(&mut self, disk: DiskId, start: u64) -> &mut ClaimLog {
+        let log = self.logs.entry(disk).or_default();
+        if log.complete.start != start {
+            *log = ClaimLog::default();
+            log.complete.start = start;
+        }
+        log
+    }
+
+    /// As many as fit into a message. Their version differs from `after` only if there is something new.
+    fn claims_after(&self, disk: DiskId, after: ClaimVersion) -> Option<rpc::Leaders> {
+        let log = self.logs.get(&disk)?;
+        let ClaimVersion { start, change } = log.complete;
+        let known = if after.start == start {
+            after.change
+        } else {
+            0
+        };
+        let later = log.by_change.range((Excluded(known), Unbounded));
+        let later = later.take_while(|(number, _)| **number <= change);
+        let leaders = Vec::from_iter(later.take(GROUPS_PER_MESSAGE_MAX).filter_map(|(number, key)| {
+            let entry = self.get(key);
+            let logged = ClaimVersion { start, change: *number };
+            assert!(
+                entry.is_some_and(|entry| (entry.disk, entry.version) == (disk, logged)),
+                "a log has only claims that still hold: {key:?} of disk {disk} at {logged:?} is {entry:?}"
+            );
+            Some(encode(*key, entry?))
+        }));
+        let cut_at = leaders.get(GROUPS_PER_MESSAGE_MAX - 1).map(|l| l.change);
+        Some(rpc::Leaders {
+            leaders,
+            start,
+            change: cut_at.unwrap_or(change.max(known)),
+        })
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (PartitionKey, &ClaimEntry)> {
+        self.claims.iter().flat_map(|(topic, claims)| {
+            let claims = claims.iter();
+            claims.map(|(index, entry)| ((*topic, *index), entry))
         })
     }
 }
 
-/// The table. Each claim has one writer: the leader itself, or the messages that it sends.
+fn encode((topic, index): PartitionKey, entry: &ClaimEntry) -> rpc::Leader {
+    let claim = Claim::clone(&entry.claim);
+    rpc::Leader {
+        topic_id: Bytes::copy_from_slice(topic.as_bytes()),
+        partition: index as u32,
+        generation: claim.generation,
+        term: claim.term,
+        node_id: claim.node,
+        voters: claim.voters,
+        in_sync: claim.in_sync,
+        learners: claim.learners,
+        settled_at: claim.membership_version,
+        change: entry.version.change,
+    }
+}
+
+fn decode(leader: rpc::Leader) -> Claim {
+    Claim {
+        generation: leader.generation,
+        term: leader.term,
+        node: leader.node_id,
+        voters: leader.voters,
+        in_sync: leader.in_sync,
+        learners: leader.learners,
+        membership_version: leader.settled_at,
+    }
+}
+
 #[derive(Debug)]
 pub struct LeaderTable {
     table: RwLock<ClaimMap>,
-    changed: watch::Sender<u64>,
+    own_disk: DiskId,
+    own_start: u64,
     /// Wakes the tasks that wait for any broker's claim.
     updated: watch::Sender<()>,
 }
 
-impl Default for LeaderTable {
-    fn default() -> Self {
+impl LeaderTable {
+    /// `own_start` is the start counter of this process.
+    pub fn new(own_disk: DiskId, own_start: u64) -> Self {
+        let mut table = ClaimMap::default();
+        table.open_log(own_disk, own_start);
         Self {
-            table: RwLock::default(),
-            changed: watch::channel(0).0,
+            table: RwLock::new(table),
+            own_disk,
+            own_start,
             updated: watch::channel(()).0,
         }
     }
-}
 
-impl LeaderTable {
     pub fn get(&self, topic: &Uuid, index: i32) -> Option<Claim> {
         self.get_shared(topic, index).map(Arc::unwrap_or_clone)
     }
 
     /// As [`Self::get`], without copying the claim.
     pub fn get_shared(&self, topic: &Uuid, index: i32) -> Option<Arc<Claim>> {
-        self.table.read().get(&(*topic, index)).cloned()
+        Some(self.table.read().get(&(*topic, index))?.claim.clone())
     }
 
     /// The claims of a topic's first `count` partitions, by index.
     pub fn of_topic(&self, topic: &Uuid, count: usize) -> Vec<Option<Arc<Claim>>> {
         let (table, mut claims) = (self.table.read(), vec![None; count]);
-        for (index, claim) in table.claims.get(topic).into_iter().flatten() {
+        for (index, entry) in table.claims.get(topic).into_iter().flatten() {
             if let Some(slot) = usize::try_from(*index)
                 .ok()
                 .and_then(|at| claims.get_mut(at))
             {
-                *slot = Some(claim.clone());
+                *slot = Some(entry.claim.clone());
             }
         }
         claims
@@ -200,7 +302,7 @@ impl LeaderTable {
         let current = table
             .iter()
             .filter(|((topic, _), _)| table.topics.contains_key(topic));
-        let replicas = current.flat_map(|(key, claim)| {
+        let replicas = current.flat_map(|(key, ClaimEntry { claim, .. })| {
             let members = claim.voters.iter().chain(&claim.learners);
             members
                 .filter(|disk| !claim.in_sync.contains(disk))
@@ -221,62 +323,106 @@ impl LeaderTable {
 
     /// Records this broker's own claim.
     pub fn claim(&self, topic: Uuid, index: i32, claim: Claim) {
-        let number = {
-            let mut table = self.table.write();
-            let known = table.get(&(topic, index));
-            if known.is_some_and(|k| k.epoch() > claim.epoch() || **k == claim) {
-                return;
-            }
-            table.insert((topic, index), claim);
-            table.last_change += 1;
-            let number = table.last_change;
-            table.changes.insert(number, (topic, index));
-            number
-        };
-        self.changed.send_replace(number);
+        let mut table = self.table.write();
+        let known = table.get(&(topic, index)).map(|entry| &*entry.claim);
+        if known.is_some_and(|known| known.epoch() > claim.epoch() || *known == claim) {
+            return;
+        }
+        let log = table.open_log(self.own_disk, self.own_start);
+        log.complete.change += 1;
+        let version = log.complete;
+        table.insert((topic, index), claim, self.own_disk, version);
+        drop(table);
         self.updated.send_replace(());
     }
 
-    /// Records the claims that another broker announces.
-    pub fn record(&self, leaders: rpc::Leaders) {
-        self.merge(leaders, |known, claim| known.epoch() <= claim.epoch());
-    }
-
-    /// Records claims that a third broker passes on. Within one term they may be older than the known ones.
-    pub fn record_relayed(&self, leaders: rpc::Leaders) {
-        self.merge(leaders, |known, claim| known.epoch() < claim.epoch());
-    }
-
-    /// All known claims of a broker.
-    pub fn claims_of(&self, node: i32) -> rpc::Leaders {
-        let (leaders, _) = self.claims_since(node, 0);
-        rpc::Leaders { leaders }
-    }
-
-    fn merge(&self, leaders: rpc::Leaders, replaces: impl Fn(&Claim, &Claim) -> bool) {
-        {
-            let mut table = self.table.write();
-            for leader in leaders.leaders {
-                let Ok(id) = <[u8; 16]>::try_from(&leader.topic_id[..]) else {
-                    continue;
-                };
-                let key = (Uuid::from_bytes(id), leader.partition as i32);
-                let claim = Claim {
-                    generation: leader.generation,
-                    term: leader.term,
-                    node: leader.node_id,
-                    voters: leader.voters,
-                    in_sync: leader.in_sync,
-                    learners: leader.learners,
-                    membership_version: leader.settled_at,
-                };
-                let known = table.get(&key);
-                if known.is_none_or(|known| replaces(known, &claim)) {
-                    table.insert(key, claim);
+    /// Records claims that the broker with `disk` has made.
+    pub(crate) fn record(&self, disk: DiskId, claims: rpc::Leaders, delivery: Delivery) {
+        let (start, is_empty) = (claims.start, claims.leaders.is_empty());
+        let mut table = self.table.write();
+        match (start, delivery) {
+            // The broker has been rolled back to a release without versions.
+            (0, Delivery::Announced) => _ = table.logs.remove(&disk),
+            (0, Delivery::Fetched(_)) => {}
+            (_, Delivery::Announced) => _ = table.open_log(disk, start),
+            (_, Delivery::Fetched(after)) => {
+                let complete = &mut table.open_log(disk, start).complete;
+                // The announcement of another process may have replaced the log since the request.
+                if after.start != start || after <= *complete {
+                    complete.change = claims.change.max(complete.change);
                 }
             }
         }
-        self.updated.send_replace(());
+        for leader in claims.leaders {
+            let Some(key) = decode_key(&leader.topic_id, leader.partition) else {
+                continue;
+            };
+            let change = leader.change;
+            let (claim, version) = (decode(leader), ClaimVersion { start, change });
+            let replaces = |known: &ClaimEntry| match (start, delivery) {
+                // Without versions, only the order of a leader's own announcements is known.
+                (0, Delivery::Announced) => claim.epoch() >= known.claim.epoch(),
+                (0, Delivery::Fetched(_)) => claim.epoch() > known.claim.epoch(),
+                _ => (claim.epoch(), version) >= (known.claim.epoch(), known.version),
+            };
+            if table.get(&key).is_none_or(replaces) {
+                table.insert(key, claim, disk, version);
+            }
+        }
+        drop(table);
+        if !is_empty {
+            self.updated.send_replace(());
+        }
+    }
+
+    /// The version up to which this broker has the claims of `disk`.
+    pub(super) fn version_of(&self, disk: DiskId) -> ClaimVersion {
+        let table = self.table.read();
+        let log = table.logs.get(&disk);
+        log.map(|log| log.complete).unwrap_or_default()
+    }
+
+    /// Waits for claims of `disk` that follow `after`. `None` if this broker has no versions of them.
+    pub(super) async fn next_claims(
+        &self,
+        disk: DiskId,
+        after: ClaimVersion,
+    ) -> Option<rpc::Leaders> {
+        let mut updates = self.watch();
+        loop {
+            let claims = self.table.read().claims_after(disk, after)?;
+            if ClaimVersion::of(&claims) != after {
+                return Some(claims);
+            }
+            updates.changed().await.ok()?;
+        }
+    }
+
+    /// Responds to a peer's long poll.
+    pub(crate) async fn serve(&self, request: rpc::ClaimsRequest) -> rpc::Leaders {
+        let (start, change) = (request.start, request.change);
+        let next = self.next_claims(request.disk, ClaimVersion { start, change });
+        let (leaders, start, change) = match timeout(CLAIMS_WAIT_MAX, next).await {
+            Ok(Some(claims)) => return claims,
+            Ok(None) => (self.claims_of(request.node_id), 0, 0),
+            Err(_) => (Vec::new(), start, change),
+        };
+        rpc::Leaders {
+            leaders,
+            start,
+            change,
+        }
+    }
+
+    /// All known claims of a broker, also those of its earlier processes.
+    fn claims_of(&self, node: i32) -> Vec<rpc::Leader> {
+        let table = self.table.read();
+        let of_node = table.iter().filter(|(_, entry)| entry.claim.node == node);
+        let sorted: BTreeMap<_, _> = of_node.collect_btree();
+        sorted
+            .into_iter()
+            .map(|(key, entry)| encode(key, entry))
+            .collect()
     }
 
     /// Forgets the claims of deleted topics. `topics` are those of this broker's metadata.
@@ -289,190 +435,26 @@ impl LeaderTable {
         for (id, _, topic) in differences(&previous, topics) {
             table.unknown_since.remove(&id);
             if topic.is_none() {
-                table.claims.remove(&id);
+                table.remove_topic(&id);
             }
         }
-        table.unknown_since.retain(|id, since| {
-            let is_recent = now.duration_since(*since.get_or_insert(now)) < UNKNOWN_TOPIC_RETENTION;
-            if !is_recent {
-                table.claims.remove(id);
-            }
-            is_recent
+        let expired = table.unknown_since.extract_if(|_, since| {
+            now.duration_since(*since.get_or_insert(now)) >= UNKNOWN_TOPIC_RETENTION
         });
-    }
-
-    /// The claims of broker `me` that changed after `since`, and the number of the last change.
-    fn claims_since(&self, me: i32, since: u64) -> (Vec<rpc::Leader>, u64) {
-        let table = self.table.read();
-        let keys: BTreeSet<Key> = if since == 0 {
-            table.iter().map(|(key, _)| key).collect()
-        } else {
-            table
-                .changes
-                .range(since + 1..)
-                .map(|(_, key)| *key)
-                .collect()
-        };
-        let ours = keys.into_iter().filter_map(|key| {
-            let claim = table.get(&key).filter(|c| c.node == me)?;
-            Some(rpc::Leader {
-                topic_id: Bytes::copy_from_slice(key.0.as_bytes()),
-                partition: key.1 as u32,
-                generation: claim.generation,
-                term: claim.term,
-                node_id: claim.node,
-                voters: claim.voters.clone(),
-                in_sync: claim.in_sync.clone(),
-                learners: claim.learners.clone(),
-                settled_at: claim.membership_version,
-            })
-        });
-        (ours.collect(), table.last_change)
-    }
-
-    fn last_change(&self) -> u64 {
-        self.table.read().last_change
-    }
-
-    /// Drops the record of changes that every peer has.
-    fn forget_changes(&self, upto: u64) {
-        let mut table = self.table.write();
-        let upto = upto.min(table.last_change);
-        table.changes = table.changes.split_off(&(upto + 1));
-    }
-}
-
-/// How far a peer has received this broker's claims.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Delivery {
-    /// It has everything up to this change, or is being sent it.
-    Upto(u64),
-    /// It did not accept a message, and is sent all claims at `retry_at`.
-    Failed { retry_at: Instant },
-}
-
-/// What this broker has sent to each peer, and over which connection. Each peer is sent one message at
-/// a time, and no peer waits for another.
-#[derive(Debug, Default)]
-struct ClaimDeliveries {
-    sent: BTreeMap<DiskId, (u64, Delivery)>,
-    busy: BTreeSet<DiskId>,
-}
-
-impl ClaimDeliveries {
-    /// The peers that are due a message, with their connections and the last change that each has. A peer that has
-    /// reconnected starts from nothing.
-    fn due(
-        &mut self,
-        peer_states: &PeerStates,
-        last: u64,
-        now: Instant,
-    ) -> Vec<(DiskId, u64, u64)> {
-        let alive = peer_states
-            .iter()
-            .filter_map(|(disk, s)| Some((*disk, s.connection()?)));
-        let alive: BTreeMap<DiskId, u64> = alive.collect_btree();
-        self.sent
-            .retain(|disk, (connection, _)| alive.get(disk) == Some(connection));
-        let free = alive.into_iter().filter(|(d, _)| !self.busy.contains(d));
-        let due = free.filter_map(|(disk, connection)| {
-            let since = match self.sent.get(&disk).map(|(_, sent)| *sent) {
-                Some(Delivery::Upto(change)) => Some(change).filter(|c| *c < last),
-                Some(Delivery::Failed { retry_at }) => (retry_at <= now).then_some(0),
-                None => Some(0),
-            };
-            Some((disk, connection, since?))
-        });
-        due.collect()
-    }
-
-    fn begin(&mut self, disk: DiskId, connection: u64, change: u64) {
-        self.busy.insert(disk);
-        self.sent.insert(disk, (connection, Delivery::Upto(change)));
-    }
-
-    fn end(&mut self, disk: DiskId, accepted: bool, now: Instant) {
-        self.busy.remove(&disk);
-        if let Some((_, sent)) = self.sent.get_mut(&disk).filter(|_| !accepted) {
-            *sent = Delivery::Failed {
-                retry_at: now + RETRY_BACKOFF,
-            };
-        }
-    }
-
-    /// The last change that has been sent to all peers that receive incremental changes.
-    fn oldest_sent(&self) -> Option<u64> {
-        let changes = self.sent.values().filter_map(|(_, sent)| match sent {
-            Delivery::Upto(change) => Some(*change),
-            Delivery::Failed { .. } => None,
-        });
-        changes.min()
-    }
-
-    /// The time of the next retry for a peer that did not accept a message.
-    fn retry_at(&self) -> Option<Instant> {
-        let retries = self.sent.values().filter_map(|(_, sent)| match sent {
-            Delivery::Failed { retry_at } => Some(*retry_at),
-            Delivery::Upto(_) => None,
-        });
-        retries.min()
-    }
-}
-
-/// Publishes this broker's claims to every peer, until the peers are closed.
-pub async fn publish_claims(leaders: Arc<LeaderTable>, me: i32, peers: Peers) {
-    let send = |disk, body| {
-        let peers = peers.clone();
-        async move { peers.request(disk, body, PUBLISH_TIMEOUT).await.is_ok() }
-    };
-    publish_with(&leaders, me, peers.detector().subscribe(), send).await;
-}
-
-/// `send` sends a message to a peer, and returns whether it was accepted.
-async fn publish_with<F: Future<Output = bool>>(
-    leaders: &LeaderTable,
-    me: i32,
-    mut peer_states: watch::Receiver<PeerStates>,
-    send: impl Fn(DiskId, Body) -> F,
-) {
-    let mut changed = leaders.changed.subscribe();
-    let (mut deliveries, mut sending) = (ClaimDeliveries::default(), FuturesUnordered::new());
-    loop {
-        let live = peer_states.borrow_and_update().clone();
-        changed.borrow_and_update();
-        let last = leaders.last_change();
-        for (disk, connection, since) in deliveries.due(&live, last, Instant::now()) {
-            let (claims, change) = leaders.claims_since(me, since);
-            deliveries.begin(disk, connection, change);
-            let send = &send;
-            sending.push(async move {
-                for part in claims.chunks(CLAIMS_PER_REQUEST_MAX) {
-                    let leaders = part.to_vec();
-                    if !send(disk, Body::Leaders(rpc::Leaders { leaders })).await {
-                        return (disk, false);
-                    }
-                }
-                (disk, true)
-            });
-        }
-        // A disconnected peer is sent all claims when it reconnects.
-        leaders.forget_changes(deliveries.oldest_sent().unwrap_or(u64::MAX - 1));
-        let retry_at = deliveries.retry_at();
-        tokio::select! {
-            biased;
-            Some((disk, accepted)) = sending.next() => deliveries.end(disk, accepted, Instant::now()),
-            gone = peer_states.changed() => if gone.is_err() { return },
-            gone = changed.changed() => if gone.is_err() { return },
-            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
+        for (id, _) in Vec::from_iter(expired) {
+            table.remove_topic(&id);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Delivery::{Announced, Fetched};
     use super::*;
     use crate::metadata::command::{Command, TopicRecord};
-    use logd_replication::peers::PeerState;
+    use proptest::prelude::*;
+
+    const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 
     fn claim(term: u64, node: i32) -> Claim {
         Claim {
@@ -486,133 +468,101 @@ mod tests {
         }
     }
 
-    fn topic() -> Uuid {
-        Uuid::from_bytes([7; 16])
+    /// The claims of `disk` that `source` has and `to` lacks.
+    fn missing(to: &LeaderTable, source: &LeaderTable, disk: DiskId) -> Option<rpc::Leaders> {
+        source.table.read().claims_after(disk, to.version_of(disk))
     }
 
-    fn announcement(term: u64, node: i32) -> rpc::Leaders {
-        rpc::Leaders {
-            leaders: vec![rpc::Leader {
-                topic_id: Bytes::copy_from_slice(topic().as_bytes()),
-                partition: 0,
-                term,
-                node_id: node,
-                ..rpc::Leader::default()
-            }],
-        }
+    fn fetch(to: &LeaderTable, source: &LeaderTable, disk: DiskId) {
+        let claims = missing(to, source, disk).unwrap();
+        to.record(disk, claims, Fetched(to.version_of(disk)));
     }
 
-    #[test]
-    fn the_higher_term_wins_in_any_order() {
-        let leaders = LeaderTable::default();
-        leaders.record(announcement(5, 2));
-        leaders.record(announcement(4, 3));
-        leaders.claim(topic(), 0, claim(3, 1));
-        assert_eq!(
-            leaders.get(&topic(), 0).map(|c| (c.term, c.node)),
-            Some((5, 2))
-        );
-        leaders.claim(topic(), 0, claim(6, 1));
-        assert_eq!(leaders.get(&topic(), 0).map(|c| c.node), Some(1));
+    /// Has `to` learn a claim for partition 0 from a new process.
+    fn learn(to: &LeaderTable, claim: Claim) {
+        let (disk, start) = (claim.node as u64, claim.term);
+        let leader = LeaderTable::new(disk, start);
+        leader.claim(TOPIC, 0, claim);
+        fetch(to, &leader, disk);
     }
 
     #[test]
-    fn what_is_left_of_a_group_that_was_recovered_by_force_leads_nothing() {
-        let leaders = LeaderTable::default();
+    fn the_later_generation_wins_and_then_the_higher_term() {
+        let table = LeaderTable::new(1, 1);
+        learn(&table, claim(5, 2));
+        learn(&table, claim(4, 3));
+        table.claim(TOPIC, 0, claim(3, 1));
+        assert_eq!(table.get(&TOPIC, 0), Some(claim(5, 2)));
         let recovered = Claim {
             generation: 1,
-            ..claim(7, 1)
+            ..claim(2, 1)
         };
-        leaders.claim(topic(), 0, recovered);
-        leaders.record(announcement(9_000, 2));
-        assert_eq!(leaders.get(&topic(), 0).map(|c| c.node), Some(1));
+        table.claim(TOPIC, 0, recovered.clone());
+        learn(&table, claim(9_000, 2));
+        assert_eq!(table.get(&TOPIC, 0), Some(recovered));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_poll_gets_all_claims_in_pieces_and_then_waits_for_a_change() {
+        let (leader, peer) = (LeaderTable::new(1, 1), LeaderTable::new(2, 1));
+        for index in 0..=GROUPS_PER_MESSAGE_MAX as i32 {
+            leader.claim(TOPIC, index, claim(1, 1));
+        }
+        let poll = async || {
+            let ClaimVersion { start, change } = peer.version_of(1);
+            let request = rpc::ClaimsRequest {
+                node_id: 1,
+                disk: 1,
+                start,
+                change,
+            };
+            let claims = leader.serve(request).await;
+            let count = claims.leaders.len();
+            peer.record(1, claims, Fetched(ClaimVersion { start, change }));
+            count
+        };
+        assert_eq!(
+            [poll().await, poll().await, poll().await],
+            [GROUPS_PER_MESSAGE_MAX, 1, 0]
+        );
+        let change = async { leader.claim(TOPIC, 3, claim(2, 1)) };
+        assert_eq!(tokio::join!(biased; poll(), change).0, 1);
     }
 
     #[test]
-    fn a_peer_is_sent_all_claims_once_and_then_the_changes() {
-        let leaders = LeaderTable::default();
-        leaders.claim(topic(), 0, claim(1, 1));
-        leaders.claim(topic(), 1, claim(1, 1));
-        leaders.record(rpc::Leaders::default());
-        let (claims, at) = leaders.claims_since(1, 0);
-        assert_eq!(claims.len(), 2);
-        leaders.claim(topic(), 1, claim(2, 1));
-        let (claims, _) = leaders.claims_since(1, at);
-        assert_eq!(
-            claims
-                .iter()
-                .map(|l| (l.partition, l.term))
-                .collect::<Vec<_>>(),
-            [(1, 2)]
-        );
-    }
-
-    /// One peer hangs, one refuses at first.
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_peer_delays_no_other() {
-        const SLOW: DiskId = 2;
-        const REFUSING: DiskId = 3;
-        const QUICK: DiskId = 4;
-        let alive = PeerState::Alive {
-            connection: 1,
-            start: 1,
-            features: 1,
-            encrypted: false,
+    fn without_versions_only_an_announcement_changes_a_claim_within_its_term() {
+        let table = LeaderTable::new(1, 1);
+        learn(&table, claim(5, 2));
+        let mut claims = rpc::Leaders {
+            leaders: table.claims_of(2),
+            ..rpc::Leaders::default()
         };
-        let all = [SLOW, REFUSING, QUICK].map(|disk| (disk, alive.clone()));
-        let (_sender, peer_states) = watch::channel(PeerStates::from(all));
-        let (updated, mut received) = tokio::sync::mpsc::unbounded_channel();
-        let refused = std::sync::atomic::AtomicBool::new(false);
-        let (updated, refused) = (&updated, &refused);
-        let send = |disk: DiskId, body: Body| async move {
-            let Body::Leaders(sent) = body else {
-                return false;
-            };
-            if disk == SLOW {
-                std::future::pending::<()>().await;
-            }
-            if disk == REFUSING && !refused.swap(true, std::sync::atomic::Ordering::Relaxed) {
-                return false;
-            }
-            updated.send((disk, sent.leaders.len())).is_ok()
-        };
-        let leaders = LeaderTable::default();
-        leaders.claim(topic(), 0, claim(1, 1));
-        let sent = async {
-            assert_eq!(received.recv().await, Some((QUICK, 1)));
-            leaders.claim(topic(), 1, claim(1, 1));
-            assert_eq!(received.recv().await, Some((QUICK, 1)), "only what is new");
-            assert_eq!(received.recv().await, Some((REFUSING, 2)), "everything");
-            leaders.claim(topic(), 2, claim(1, 1));
-            let last = BTreeSet::from([received.recv().await, received.recv().await]);
-            assert_eq!(
-                last,
-                BTreeSet::from([Some((REFUSING, 1)), Some((QUICK, 1))])
-            );
-        };
-        tokio::select! {
-            biased;
-            () = publish_with(&leaders, 1, peer_states, send) => panic!("it ends with the peers"),
-            () = sent => {}
+        claims.leaders[0].in_sync = vec![2];
+        for (delivery, in_sync) in [(Fetched(table.version_of(2)), 3), (Announced, 1)] {
+            table.record(2, claims.clone(), delivery);
+            assert_eq!(table.get(&TOPIC, 0).unwrap().in_sync.len(), in_sync);
         }
+        assert_eq!(table.version_of(2), ClaimVersion::default());
     }
 
     #[test]
     fn a_claim_waits_for_its_topics_metadata_and_goes_with_the_topic() {
-        let (leaders, start) = (LeaderTable::default(), Instant::now());
+        let (leaders, start) = (LeaderTable::new(1, 1), Instant::now());
         let mut state = ClusterState::default();
-        let record = TopicRecord::new(topic(), "t".into(), vec![vec![1]]);
+        let record = TopicRecord::new(TOPIC, "t".into(), vec![vec![1]]);
         state.apply(Command::CreateTopic(record));
         let (without, with) = (TopicMap::new(), state.topics);
         let is_kept = |topics, now| {
             leaders.retain_topics(topics, now);
-            leaders.get(&topic(), 0).is_some()
+            let passed_on = missing(&LeaderTable::new(3, 1), &leaders, 2).unwrap();
+            assert_eq!(passed_on.leaders, leaders.claims_of(2));
+            leaders.get(&TOPIC, 0).is_some()
         };
-        leaders.record(announcement(5, 2));
+        learn(&leaders, claim(5, 2));
         assert!(is_kept(&without, start) && is_kept(&without, start) && is_kept(&with, start));
         assert!(!is_kept(&without, start), "the topic is deleted");
 
-        leaders.record(announcement(6, 2));
+        learn(&leaders, claim(6, 2));
         assert!(
             is_kept(&without, start),
             "a late claim looks like an early one"
@@ -620,10 +570,31 @@ mod tests {
         assert!(!is_kept(&without, start + UNKNOWN_TOPIC_RETENTION));
     }
 
-    #[test]
-    fn only_own_claims_are_published() {
-        let leaders = LeaderTable::default();
-        leaders.record(announcement(5, 2));
-        assert!(leaders.claims_since(1, 0).0.is_empty());
+    proptest! {
+        /// Broker 0 leads. Its claims reach the others late, by any route, and also after it has restarted.
+        #[test]
+        fn a_broker_that_only_asks_a_third_gets_the_newest_claims(
+            steps in prop::collection::vec((0..8u8, 0..3usize, 1..3usize, 0..4i32), 0..60),
+        ) {
+            let mut tables = [0, 1, 2].map(|disk| LeaderTable::new(disk, 1));
+            let mut in_flight: [Option<(rpc::Leaders, ClaimVersion)>; 3] = Default::default();
+            for (number, (step, source, to, index)) in (1..).zip(steps) {
+                let term = tables[0].own_start;
+                match step {
+                    0 => tables[0] = LeaderTable::new(0, term + 1),
+                    1..4 => tables[0].claim(TOPIC, index, Claim { membership_version: number, ..claim(term, 0) }),
+                    4 => tables[to].record(0, missing(&tables[to], &tables[0], 0).unwrap(), Announced),
+                    _ => match in_flight[to].take() {
+                        Some((claims, after)) => tables[to].record(0, claims, Fetched(after)),
+                        None => in_flight[to] = missing(&tables[to], &tables[source], 0).zip(Some(tables[to].version_of(0))),
+                    },
+                }
+            }
+            fetch(&tables[1], &tables[0], 0);
+            fetch(&tables[2], &tables[1], 0);
+            for index in (0..4).filter(|index| tables[0].get(&TOPIC, *index).is_some()) {
+                prop_assert_eq!(tables[2].get(&TOPIC, index), tables[0].get(&TOPIC, index));
+            }
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! them all while it keeps serving ([`super::probe`]), and closes writes only for one that has proved ready. If that one
 //! is still not elected, the leader steps down and starts the pre-vote. [`super::policy::transfer`] decides.
 
-use super::election::{ElectionHost, group_id};
+use super::group_id::{encode_group, group_id};
 use super::manager::LeadershipManager;
 use super::policy::transfer::{
     Choice, Follower, ProbePhase, Readiness, TransferReason, choose_successor, rank_successors,
@@ -66,10 +66,7 @@ impl LeadershipManager {
         is_allowed: impl Fn(DiskId) -> bool + Sync,
     ) -> Result<(), TransferError> {
         let group = LedGroup {
-            id: group_id(
-                (partition.topic_id(), partition.index()),
-                partition.generation(),
-            ),
+            id: group_id(partition),
             members: &|| partition.raft().members(),
             preference: self.preference(partition),
             has_standby: partition.standby_state() == StandbyState::Ready,
@@ -77,7 +74,7 @@ impl LeadershipManager {
         let successor = self.find_successor(&group, reason, &is_allowed).await?;
         let outcome = partition.transfer_leadership(successor).await;
         if outcome.is_err() && !partition.election_state().leads {
-            self.leaderless_reported.notify_one();
+            self.leaderless.report(partition);
         }
         Ok(outcome?)
     }
@@ -90,7 +87,7 @@ impl LeadershipManager {
     ) -> Result<(), TransferError> {
         let raft = &self.metadata.group;
         let group = LedGroup {
-            id: group_id((Uuid::from_bytes(METADATA_TOPIC), 0), 0),
+            id: encode_group((Uuid::from_bytes(METADATA_TOPIC), 0), 0),
             members: &|| raft.members(),
             preference: Vec::new(),
             has_standby: false,

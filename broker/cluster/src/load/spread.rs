@@ -7,7 +7,6 @@ use super::transport::{GossipTransport, SendGossip};
 use crate::metadata::state::ClusterState;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::Gossip;
-use logd_proto::rpc::peer::envelope::Body;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -85,9 +84,8 @@ impl LoadMonitor {
             };
             let peers = peers.clone();
             tokio::spawn(async move {
-                let body = Body::Gossip(Gossip { message });
                 // The next round repairs a loss.
-                drop(peers.request(disk, body, SEND_TIMEOUT).await);
+                drop(peers.call(disk, Gossip { message }, SEND_TIMEOUT).await);
                 drop(permit);
             });
         })

@@ -85,8 +85,8 @@ impl Failovers {
         failover.is_some_and(|failover| failover.ended_at.is_none())
     }
 
-    pub fn has_any_topic(&self) -> bool {
-        !self.partitions.is_empty()
+    pub fn topics(&self) -> impl Iterator<Item = Uuid> {
+        self.partitions.keys().map(|topic| topic.0)
     }
 
     pub fn has_topic(&self, topic: &Uuid) -> bool {

@@ -21,7 +21,7 @@ pub(crate) struct Indexes {
     roles: OrdMap<(Role, i32), i64>,
     /// The topics that have a `metric_name`.
     metric_names: OrdSet<(Arc<str>, Uuid)>,
-    single_copy_topics: i64,
+    single_copy_topics: OrdSet<Uuid>,
     /// The tombstones, by the brokers that they name.
     unreaped: OrdSet<(i32, Uuid)>,
 }
@@ -38,12 +38,16 @@ impl Indexes {
         for (id, old, new) in differences(&before, topics) {
             if let Some(old) = old {
                 self.count(old, -1);
+                self.single_copy_topics.remove(&id);
                 if let Some(name) = metric_name(&old.name) {
                     self.metric_names.remove(&(name, id));
                 }
             }
             if let Some(new) = new {
                 self.count(new, 1);
+                if new.config.single_copy() {
+                    self.single_copy_topics.insert(id);
+                }
                 if let Some(name) = metric_name(&new.name) {
                     self.metric_names.insert((name, id));
                 }
@@ -62,7 +66,6 @@ impl Indexes {
 
     /// Adds a topic to the counts if `sign` is 1, and subtracts it if it is -1.
     fn count(&mut self, topic: &Topic, sign: i64) {
-        self.single_copy_topics += sign * i64::from(topic.config.single_copy());
         for (key, partitions) in count_roles(topic.partitions.iter()) {
             let count = self.roles.get(&key).copied().unwrap_or(0) + sign * partitions;
             match count {
@@ -85,8 +88,8 @@ impl Indexes {
         self.topics.get(id).filter(|_| *other == first.0)
     }
 
-    pub fn has_single_copy_topics(&self) -> bool {
-        self.single_copy_topics > 0
+    pub fn single_copy_topics(&self) -> &OrdSet<Uuid> {
+        &self.single_copy_topics
     }
 
     /// The deleted topics of which a broker may still have something, in ascending order.
@@ -143,7 +146,7 @@ mod tests {
         let roles = count_roles(topics().flat_map(|topic| &topic.partitions));
         assert_eq!(indexes.role_counts(), roles);
         let has_single_copy = topics().any(|topic| topic.config.single_copy());
-        assert_eq!(indexes.has_single_copy_topics(), has_single_copy);
+        assert_eq!(!indexes.single_copy_topics().is_empty(), has_single_copy);
         let metric = name.replace('.', "_");
         let colliding =
             topics().find(|t| metric.contains('_') && t.name.replace('.', "_") == metric);

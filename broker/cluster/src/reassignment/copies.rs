@@ -2,6 +2,7 @@
 //!
 //! Progress is measured for a receiving broker and not for a partition, because a receiver serves its copies one after another.
 
+use crate::metadata::state::ClusterState;
 use logd_base::metrics;
 use logd_proto::rpc::admin::CopyProgress;
 use logd_replication::partition::Partition;
@@ -11,7 +12,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// A shorter measurement would exaggerate the rate.
+const MEASURED_MIN: Duration = Duration::from_secs(1);
 
 /// Rates are averages over this time. A copy that has gained nothing in it is reported as blocked.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
@@ -41,16 +43,24 @@ pub(crate) struct CopyTotals {
     pub blocker: Option<CopyBlocker>,
 }
 
-/// Adds what a partition's `assigned` brokers and their disks still lack.
-pub(crate) fn count_copies<'a>(
+/// Adds what a partition's assigned brokers still lack.
+pub(crate) fn count_copies(
     totals: &mut BTreeMap<i32, CopyTotals>,
+    state: &ClusterState,
     partition: &Partition,
     members: &Members,
-    assigned: impl Iterator<Item = (&'a i32, &'a DiskId)>,
     is_alive: impl Fn(DiskId) -> bool,
 ) {
-    let progress = &partition.raft().progress;
-    for (&node, &disk) in assigned.filter(|(_, disk)| !members.is_in_sync(**disk)) {
+    let (progress, topic) = (
+        &partition.raft().progress,
+        state.topics.get(&partition.topic_id()),
+    );
+    let nodes = topic
+        .and_then(|topic| topic.target(partition.index()))
+        .into_iter()
+        .flatten();
+    let assigned = nodes.filter_map(|node| Some((*node, state.brokers.get(node)?.replica)));
+    for (node, disk) in assigned.filter(|(_, disk)| !members.is_in_sync(*disk)) {
         let blocker = match is_alive(disk) {
             true => progress.lacks_space(disk).then_some(CopyBlocker::DiskSpace),
             false => Some(CopyBlocker::Unreachable),
@@ -67,14 +77,6 @@ pub(crate) fn count_copies<'a>(
 pub struct CopyMonitor(Mutex<BTreeMap<i32, VecDeque<(Instant, CopyTotals)>>>);
 
 impl CopyMonitor {
-    pub(crate) fn is_due(&self, now: Instant) -> bool {
-        let histories = self.0.lock();
-        histories
-            .values()
-            .filter_map(VecDeque::back)
-            .all(|(at, _)| now - *at >= SAMPLE_INTERVAL)
-    }
-
     pub(crate) fn record(&self, totals: BTreeMap<i32, CopyTotals>, now: Instant) {
         metrics::set_copy_remaining_bytes(totals.values().map(|total| total.remaining_bytes).sum());
         let mut histories = self.0.lock();
@@ -108,7 +110,7 @@ impl CopyMonitor {
                 node_id: *node,
                 partitions: last.partitions,
                 remaining_bytes: last.remaining_bytes,
-                bytes_per_second: (gained / measured.max(SAMPLE_INTERVAL).as_secs_f64()) as i64,
+                bytes_per_second: (gained / measured.max(MEASURED_MIN).as_secs_f64()) as i64,
                 measured_ms: measured.as_millis() as u64,
                 blocked_by: last.blocker.map_or("", CopyBlocker::name).to_owned(),
             })

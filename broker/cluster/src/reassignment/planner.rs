@@ -12,7 +12,6 @@ use futures_util::future::join_all;
 use logd_base::blocking::run_blocking;
 use logd_base::config::live::DynamicConfig;
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::{PartitionLoadRequest, PartitionLoadResponse, ReplicaLoad};
 use logd_replication::partition::PartitionRegistry;
 use logd_replication::peers::Peers;
@@ -126,15 +125,8 @@ impl ReassignmentPlanner {
         if broker.replica == self.metadata.disk() {
             return Ok(self.local_partition_load());
         }
-        let request = Body::PartitionLoadRequest(PartitionLoadRequest {});
-        match self
-            .peers
-            .request(broker.replica, request, REPORT_TIMEOUT)
-            .await
-        {
-            Ok(Body::PartitionLoadResponse(load)) => Ok(load),
-            Ok(_) => Err("it is still starting".into()),
-            Err(error) => Err(error.to_string()),
-        }
+        let request = PartitionLoadRequest {};
+        let load = self.peers.call(broker.replica, request, REPORT_TIMEOUT);
+        load.await.map_err(|error| error.to_string())
     }
 }

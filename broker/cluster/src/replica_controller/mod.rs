@@ -1,196 +1,180 @@
-//! Changes the members and the leaders of the Raft groups that this broker leads.
+//! The one task that finds out what this broker's replicas need.
 //!
-//! One task serves a degraded disk, drains, reassignments, repairs and preferred leaders. [`scan`] lists the actions
-//! that are due, and [`schedule`] chooses among them. Each action runs as a task of its own, so none waits for another.
+//! It visits a replica when its queue names it, when an earlier visit has asked for another ([`rechecks`]), and in a slow
+//! scan of all. For a leader it makes the claim, and [`next_action`] lists the transfers and member changes that are due.
+//! The [`executor`] runs them in the order of its [`schedule`]. Leaderless replicas go to the election task, and broken
+//! ones to the reconciler, so neither waits behind those actions.
 
-mod scan;
+mod executor;
+mod next_action;
+mod rechecks;
+mod round;
 mod schedule;
 
 use crate::failover::host::TwoReplicaFailover;
-use crate::leaders::claims::ClaimQueue;
+use crate::leaders::commit_index::StuckFollowers;
+use crate::leaders::leaderless::LeaderLossDetector;
 use crate::leaders::manager::LeadershipManager;
-use crate::leaders::policy::transfer::TransferReason;
 use crate::leaders::preferred::PreferredLeaderChecks;
 use crate::metadata::changes::TopicScope;
-use crate::metadata::command::{Command, Move};
-use crate::metadata::machine::View;
-use crate::metadata::state::ClusterState;
 use crate::reassignment::copies::CopyMonitor;
-use crate::reassignment::voters::Step;
+use executor::ActionExecutor;
 use logd_replication::partition::Partition;
-use logd_replication::raft::ProposeError;
-use schedule::{ActionId, ActionSchedule, Cause};
+use rechecks::{Recheck, Rechecks};
+use round::Round;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, sleep_until, timeout};
-use tracing::{debug, info};
+use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, sleep_until};
 
-/// An action that has not ended by then counts as failed.
-const ACTION_TIMEOUT: Duration = Duration::from_secs(8);
+/// The pause between two scans of all replicas. While no action is pending, it grows with their number.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause between two scans while something is under way, and otherwise.
-const BUSY_SCAN_INTERVAL: Duration = Duration::from_millis(100);
-const IDLE_SCAN_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause while this broker is to lead nothing, because a peer may become able to take over.
+const URGENT_SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The pause while the disk is degraded, and no peer can take over.
-const DEGRADED_SCAN_INTERVAL: Duration = Duration::from_millis(500);
+/// Runs until it is dropped.
+pub(crate) async fn run_replica_controller(
+    failover: Arc<TwoReplicaFailover>,
+    copies: Arc<CopyMonitor>,
+) {
+    let (leadership, now) = (failover.leadership.clone(), Instant::now());
+    let controller = ReplicaController {
+        executor: ActionExecutor::new(leadership.clone()),
+        rechecks: Rechecks::new(now),
+        losses: LeaderLossDetector::new(leadership.clone()),
+        preferred: PreferredLeaderChecks::new(&leadership, now),
+        stuck_followers: StuckFollowers::default(),
+        last_periodic_scan: now,
+        leadership,
+        failover,
+        copies,
+    };
+    controller.run().await;
+}
 
-pub(crate) struct ReplicaController {
-    pub leadership: Arc<LeadershipManager>,
-    pub failover: Arc<TwoReplicaFailover>,
-    pub claims: Arc<ClaimQueue>,
-    pub copies: Arc<CopyMonitor>,
+struct ReplicaController {
+    leadership: Arc<LeadershipManager>,
+    failover: Arc<TwoReplicaFailover>,
+    copies: Arc<CopyMonitor>,
+    executor: ActionExecutor,
+    rechecks: Rechecks,
+    losses: LeaderLossDetector,
+    preferred: PreferredLeaderChecks,
+    stuck_followers: StuckFollowers,
+    last_periodic_scan: Instant,
 }
 
 impl ReplicaController {
-    /// Runs until the metadata group stops.
-    pub async fn run(self: Arc<Self>) {
-        let (leadership, registry) = (&self.leadership, &self.leadership.registry);
-        let mut view = leadership.metadata.watch();
-        let mut is_degraded = leadership.disk_is_degraded.subscribe();
-        let mut preferred = PreferredLeaderChecks::new(leadership, Instant::now());
-        let mut schedule = ActionSchedule::default();
-        let (mut actions, mut completion) = (JoinSet::new(), JoinSet::new());
+    async fn run(mut self) {
+        let (mut view, queue) = (
+            self.leadership.metadata.watch(),
+            self.leadership.queue.clone(),
+        );
+        let (mut state, mut peers_changed) = (view.borrow().clone(), true);
         loop {
-            let mut state = view.borrow_and_update().clone();
-            let idle_interval = match *is_degraded.borrow_and_update() {
-                true => DEGRADED_SCAN_INTERVAL,
-                false => registry.scan_interval(IDLE_SCAN_INTERVAL),
+            let before = std::mem::replace(&mut state, view.borrow_and_update().clone());
+            let changed = match Arc::ptr_eq(&before, &state) {
+                true => TopicScope::Only(BTreeSet::new()),
+                false => TopicScope::changed(&before, &state),
             };
-            let eligible = preferred.eligible(leadership, Instant::now());
-            let (failover, copies) = (&self.failover, &self.copies);
-            let found =
-                scan::scan(leadership, failover, copies, &state, &schedule, &eligible).await;
-            let is_busy = found.expects_more
-                || !(found.due.is_empty() && found.completed.is_empty() && schedule.is_idle());
-            let now = Instant::now();
-            schedule.retain(|(topic, index)| {
-                let partition = registry.get(&topic, index);
-                partition.is_some_and(|partition| partition.election_state().leads)
-            });
-            for (id, (partition, step)) in schedule.start(found.due, now) {
-                if id.1 == Cause::PreferredLeader {
-                    preferred.record_transfer(now);
-                }
-                actions.spawn(self.clone().execute(id, partition, step));
-            }
-            if !found.completed.is_empty() && completion.is_empty() {
-                completion.spawn(self.clone().record_completed(found.completed));
-            }
-            let pause = if is_busy {
-                BUSY_SCAN_INTERVAL
-            } else {
-                idle_interval
-            };
-            let next_scan = preferred.next().min(now + pause);
-            loop {
-                tokio::select! {
-                    biased;
-                    Some(ended) = actions.join_next() => {
-                        let Some((id, has_succeeded)) = output(ended) else { return };
-                        schedule.finish(id, has_succeeded, Instant::now());
-                    }
-                    Some(ended) = completion.join_next() => { output(ended); }
-                    is_open = relevant_change(&mut view, &mut state) => match is_open {
-                        true => break,
-                        false => return,
-                    },
-                    _ = is_degraded.changed() => break,
-                    () = sleep_until(next_scan) => break,
-                }
-            }
+            self.step(changed, std::mem::take(&mut peers_changed)).await;
+            let wake_at = self.next_periodic_scan().min(self.losses.next_scan);
+            tokio::select! {
+                           biased;
+                           () = self.losses.peers_changed() => peers_changed = true,
+                           () = self.executor.run() => {}
+                           // Partitions keep serving although the metadata group has stopped.
+            Ok(()) = view.changed() => {}
+                           () = queue.wait() => {}
+                           () = sleep_until(wake_at.min(self.rechecks.next())) => {}
+                       }
         }
     }
 
-    /// Returns the action's ID, and whether it has succeeded.
-    async fn execute(
-        self: Arc<Self>,
-        id: ActionId,
-        replica: Arc<Partition>,
-        step: Step,
-    ) -> (ActionId, bool) {
-        let ((topic_id, partition), cause) = id;
-        let outcome = timeout(ACTION_TIMEOUT, self.take_step(&replica, cause, &step)).await;
-        let outcome = outcome.unwrap_or(Err(ProposeError::Unknown));
-        let topic = replica.topic();
-        match (&outcome, cause) {
-            (Err(error), _) => debug!(topic, partition, ?cause, ?step, %error, "action postponed"),
-            (Ok(()), Cause::DegradedDisk) => {}
-            (Ok(()), Cause::Drain | Cause::Members) => {
-                info!(topic, partition, ?step, "members changed");
+    fn next_periodic_scan(&self) -> Instant {
+        let leadership = &self.leadership;
+        let is_degraded = leadership.disk_is_degraded.load(Ordering::Relaxed);
+        let interval = match self.rechecks.has_actions() {
+            _ if is_degraded || leadership.is_giving_up_all() => URGENT_SCAN_INTERVAL,
+            true => SCAN_INTERVAL,
+            false => leadership.registry.scan_interval(SCAN_INTERVAL),
+        };
+        self.preferred
+            .next()
+            .min(self.last_periodic_scan + interval)
+    }
+
+    /// Visits the replicas that need it now. `changed` are the topics whose metadata has changed since the last step.
+    async fn step(&mut self, changed: TopicScope, peers_changed: bool) {
+        let (leadership, now) = (self.leadership.clone(), Instant::now());
+        let (work, registry) = (leadership.queue.take(), &leadership.registry);
+        self.executor.request_transfers(work.transfers);
+        self.rechecks.add(Recheck::Periodic, work.written);
+        let is_urgent = peers_changed || work.needs_scan;
+        let is_periodic = work.needs_scan || now >= self.next_periodic_scan();
+        let is_scan = is_urgent || is_periodic || changed == TopicScope::All;
+        let mut replicas = Vec::new();
+        if is_scan || now >= self.losses.next_scan {
+            replicas = registry.all();
+            self.losses.scan(&replicas, is_urgent).await;
+        }
+        // Only a round with all pending actions can order them, and count the running copies.
+        let (mut keys, has_all_actions) = self.rechecks.take(now, is_scan);
+        if let (false, TopicScope::Only(topics)) = (is_scan, &changed) {
+            keys.extend(work.changed);
+            replicas = registry.all_of(topics);
+            keys.retain(|(topic, _)| !topics.contains(topic));
+            replicas.extend(keys.iter().filter_map(|key| registry.get(&key.0, key.1)));
+        }
+        let eligible = match is_periodic {
+            true => self.preferred.eligible(&leadership, now),
+            false => BTreeSet::new(),
+        };
+        let failover = self.failover.clone();
+        let mut round = Round::new(&leadership, &failover, eligible, is_periodic);
+        for replica in &replicas {
+            consume_budget().await;
+            if is_periodic {
+                self.inspect(replica, now);
             }
-            (Ok(()), Cause::PreferredLeader) => {
-                info!(topic, partition, "led by its preferred leader again");
-            }
+            round.visit(replica, self.executor.schedule(), &mut self.rechecks);
         }
-        self.claims.push(topic_id, partition);
-        (id, outcome.is_ok())
-    }
-
-    async fn take_step(
-        &self,
-        partition: &Partition,
-        cause: Cause,
-        step: &Step,
-    ) -> Result<(), ProposeError> {
-        match step {
-            Step::AddLearner(disk) => partition.raft().add_learner(*disk).await,
-            Step::SetVoters(voters) => partition.set_voters(voters.clone()).await,
-            Step::RemoveLearner(disk) => partition.raft().remove_learner(*disk).await,
-            Step::TransferLeadership(candidates) => {
-                let reason = match cause {
-                    Cause::DegradedDisk => TransferReason::Degraded,
-                    Cause::Drain | Cause::Members => TransferReason::Reassignment,
-                    Cause::PreferredLeader => TransferReason::PreferredLeader,
-                };
-                let is_allowed = |disk| candidates.contains(&disk);
-                let leadership = &self.leadership;
-                let transfer = leadership.transfer_partition(partition, reason, is_allowed);
-                Ok(transfer.await?)
-            }
+        if let Some(totals) = round.copy_totals.take() {
+            self.copies.record(totals, now);
+            self.stuck_followers.send_requests(&leadership);
+            self.last_periodic_scan = Instant::now();
+        }
+        if round.returns_leaders {
+            self.preferred.record_transfer(now);
+        }
+        if has_all_actions {
+            self.executor
+                .record_completed(std::mem::take(&mut round.completed));
+            self.executor.set_due(round.into_actions());
         }
     }
 
-    async fn record_completed(self: Arc<Self>, moves: Vec<Move>) {
-        let (partitions, metadata) = (moves.len(), &self.leadership.metadata);
-        match metadata.propose(Command::CompleteMoves { moves }).await {
-            Ok(()) => info!(partitions, "reassignments completed"),
-            Err(error) => debug!(%error, "cannot record completed reassignments; retrying later"),
+    /// What a periodic scan does for every replica, leader or not.
+    fn inspect(&mut self, replica: &Partition, now: Instant) {
+        let (leadership, topic) = (&self.leadership, replica.topic_id());
+        let (claim, me) = (
+            leadership.leaders.get_shared(&topic, replica.index()),
+            leadership.metadata.disk(),
+        );
+        let is_in_sync = claim.as_ref().is_some_and(|c| c.in_sync.contains(&me));
+        replica.write_meter().sample(now, is_in_sync);
+        self.stuck_followers.visit(replica);
+        // Metadata that was recovered may not know of a partition's forced recovery, but its leader does.
+        let is_outdated = claim.is_some_and(|claim| claim.generation > replica.generation());
+        let is_broken = replica.is_damaged() || replica.raft().failure().is_some();
+        if is_outdated || is_broken || replica.is_rebuilt() {
+            leadership.unreconciled.lock().insert(topic);
+        }
+        if is_outdated || is_broken && !replica.election_state().leads {
+            leadership.needs_reconciler.notify_one();
         }
     }
-}
-
-/// Passes a task's panic on to the supervisor. `None` if the runtime is shutting down.
-fn output<T>(ended: Result<T, JoinError>) -> Option<T> {
-    match ended.map_err(JoinError::try_into_panic) {
-        Ok(output) => Some(output),
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        Err(Err(_)) => None,
-    }
-}
-
-/// Waits until the metadata may ask for other members or another leader than `seen` did, and advances `seen`. Returns
-/// false if the metadata group has stopped.
-async fn relevant_change(view: &mut View, seen: &mut Arc<ClusterState>) -> bool {
-    while view.changed().await.is_ok() {
-        let before = std::mem::replace(seen, view.borrow_and_update().clone());
-        if needs_scan(&before, seen) {
-            return true;
-        }
-    }
-    false
-}
-
-/// A new topic needs no scan, because its groups begin with the assigned replicas.
-fn needs_scan(before: &ClusterState, after: &ClusterState) -> bool {
-    let scope = TopicScope::changed(before, after);
-    scope == TopicScope::All
-        || scope
-            .topics(after)
-            .into_iter()
-            .any(|topic| match before.topics.get(&topic.id) {
-                Some(old) => old.partitions != topic.partitions || old.moves != topic.moves,
-                None => !topic.moves.is_empty(),
-            })
 }

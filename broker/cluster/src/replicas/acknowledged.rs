@@ -6,7 +6,6 @@ use crate::metadata_client::MetadataClient;
 use bytes::Bytes;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
-use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::partition::PartitionRegistry;
 use logd_replication::peers::{FailureDetector, PeerState, Peers};
 use logd_replication::raft::DiskId;
@@ -63,11 +62,7 @@ impl AcknowledgedPositions {
                 groups: part.to_vec(),
                 complete: rest.is_empty(),
             };
-            if let Err(error) = self
-                .peers
-                .request(disk, Body::Acknowledged(message), REPORT_TIMEOUT)
-                .await
-            {
+            if let Err(error) = self.peers.call(disk, message, REPORT_TIMEOUT).await {
                 debug!(%error, "cannot send a peer its acknowledged log positions");
                 return;
             }

@@ -7,16 +7,14 @@
 //! assigned is still opened, because its group may need its vote.
 //!
 //! A change of the metadata starts a round over the topics that it concerns. Corruption, a stopped group and a forced
-//! recovery that only a leader knows of are found by the periodic round over all replicas.
+//! recovery that only a leader knows of are found by the replica controller's scan, which adds their topics to the next round.
 
 use super::configure::Configurer;
 use super::generations::{self, LeaderReport, OpenedLog};
 use super::rebuild;
 use crate::data_dir::DataDir;
-use crate::leaders::claims::ClaimQueue;
-use crate::leaders::election::disclaim_leadership;
+use crate::leaders::group_id::encode_group;
 use crate::leaders::manager::LeadershipManager;
-use crate::leaders::policy::transfer::TransferReason;
 use crate::leaders::table::{Claim, LeaderTable};
 use crate::metadata::changes::TopicScope;
 use crate::metadata::command::{Command, TopicId};
@@ -39,7 +37,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
-use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 /// The most groups that are opened at once. Each costs a few tasks and an election, and they share syncs.
@@ -158,7 +155,6 @@ pub struct ReplicaReconciler {
     pub(crate) data_dir: DataDir,
     pub(crate) settings: DynamicConfig,
     pub(crate) spec: SpecFactory,
-    pub(crate) claims: Arc<ClaimQueue>,
     /// Counts the completed rounds.
     pub(crate) done: watch::Sender<u64>,
 }
@@ -168,29 +164,32 @@ impl ReplicaReconciler {
     pub async fn run(self: Arc<Self>) {
         let (mut view, mut settings) = (self.metadata.watch(), self.settings.watch());
         let (mut previous, mut unfinished) = (None, BTreeSet::new());
-        let mut check_all_at = Instant::now();
+        let mut may_wake = true;
         loop {
             let state = view.borrow_and_update().clone();
             let defaults = settings.borrow_and_update().topics.clone();
             let mut scope = match previous.replace((state.clone(), defaults.clone())) {
-                Some((before, old)) if old == defaults && Instant::now() < check_all_at => {
-                    TopicScope::changed(&before, &state)
-                }
+                Some((before, old)) if old == defaults => TopicScope::changed(&before, &state),
                 _ => TopicScope::All,
             };
             scope.extend(unfinished);
+            scope.extend(std::mem::take(&mut *self.leadership.unreconciled.lock()));
             scope.extend(state.indexes().tombstones_of(self.metadata.node_id()));
             unfinished = self.reconcile(&state, &scope).await;
             self.done.send_modify(|n| *n += 1);
-            let now = Instant::now();
-            if scope == TopicScope::All {
-                check_all_at = now + self.registry.scan_interval(RETRY_INTERVAL);
-            }
             let gone = tokio::select! {
                 biased;
                 changed = view.changed() => changed.is_err(),
                 Ok(()) = settings.changed() => false,
-                () = tokio::time::sleep_until(check_all_at.min(now + RETRY_INTERVAL)) => false,
+                // A group that stops again is reopened only after the interval.
+                () = self.leadership.needs_reconciler.notified(), if may_wake => {
+                    may_wake = false;
+                    false
+                }
+                () = tokio::time::sleep(RETRY_INTERVAL) => {
+                    may_wake = true;
+                    false
+                }
             };
             if gone {
                 return;
@@ -276,8 +275,8 @@ impl ReplicaReconciler {
         }
     }
 
-    /// Transfers the leadership of corrupt replicas, and then closes them to be rebuilt from the leader. A replica
-    /// whose leader is gone stays, because it may be the last copy of acknowledged records.
+    /// Closes corrupt followers to be rebuilt from their leader. The replica controller moves the leadership off a corrupt
+    /// leader. A replica whose leader is gone stays, because it may be the last copy of acknowledged records.
     async fn rebuild_corrupt(&self, scope: &TopicScope) {
         for partition in self.replicas(scope) {
             consume_budget().await;
@@ -287,20 +286,10 @@ impl ReplicaReconciler {
             if !partition.is_damaged() || partition.raft().is_only_voter() {
                 continue;
             }
-            let detector = &self.detector;
-            let transferred = if partition.election_state().leads {
-                self.leadership
-                    .transfer_partition(&partition, TransferReason::CorruptReplica, |_| true)
-                    .await
-            } else {
-                Ok(())
-            };
-            let (topic, index) = (partition.topic_id(), partition.index());
-            let led_elsewhere = is_led_elsewhere(&partition.election_state(), |disk| {
-                detector.has_heartbeat_from(disk)
-            });
-            if let (Ok(()), true) = (transferred, led_elsewhere) {
-                self.registry.remove(&topic, index);
+            let has_heartbeat = |disk| self.detector.has_heartbeat_from(disk);
+            if is_led_elsewhere(&partition.election_state(), has_heartbeat) {
+                self.registry
+                    .remove(&partition.topic_id(), partition.index());
                 partition.raft().close().await;
                 self.begin_rebuild(partition.key());
             }
@@ -339,12 +328,10 @@ impl ReplicaReconciler {
         let unopened = self.registry.unopened().into_iter();
         let led = unopened.filter_map(|(topic, index)| {
             let claim = self.leaders.get(&topic, index)?;
-            (claim.node == me).then_some(((topic, index), claim.generation))
+            (claim.node == me).then(|| encode_group((topic, index), claim.generation))
         });
-        let led: Vec<_> = led.collect();
-        if !led.is_empty() {
-            disclaim_leadership(&*self.leadership, &led).await;
-        }
+        let led = Vec::from_iter(led);
+        self.leadership.disclaim_leadership(&led).await;
     }
 
     /// Compares all replicas once, and acts on the difference. Returns false if something needs a retry.
@@ -460,7 +447,7 @@ impl ReplicaReconciler {
                 let (topic, index) = (partition.topic_id(), partition.index());
                 configurer.apply(&partition);
                 self.registry.insert(partition);
-                self.claims.push(topic, index);
+                self.leadership.queue.push(topic, index);
             }
             Some(Ok(Err(OpenFailure { topic, index, why }))) => {
                 // The error is logged once, although the opening is retried every few seconds.

@@ -7,8 +7,7 @@ use futures_util::future::join_all;
 use logd_cluster::Cluster;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::peer::Orphans;
-use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::peer::EchoRequest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -28,17 +27,10 @@ pub(super) async fn probe_leaders(cluster: &Cluster, topics: &[Uuid]) {
     let topics = topics.iter().filter_map(|id| view.topic_by_id(id));
     let claims = topics.flat_map(|t| cluster.leaders.of_topic(&t.id, t.partitions.len()));
     let leaders: BTreeSet<i32> = claims.flatten().map(|claim| claim.node).collect_btree();
-    let is_live_peer = |node: &i32| *node != cluster.node_id() && cluster.liveness.is_alive(*node);
-    let peers = leaders.into_iter().filter(is_live_peer);
-    let probes = peers.filter_map(|node| {
-        // Every release answers a pre-vote for no partition, and changes nothing for it.
-        let probe = Body::Orphans(Orphans {
-            disk: cluster.metadata.disk(),
-            groups: Vec::new(),
-        });
-        let disk = view.brokers.get(&node)?.replica;
-        Some(cluster.peers.request(disk, probe, PROBE_TIMEOUT))
-    });
+    let peers = leaders
+        .into_iter()
+        .filter(|node| *node != cluster.node_id());
+    let probes = peers.map(|node| cluster.query(node, EchoRequest {}, PROBE_TIMEOUT));
     let probes: Vec<_> = probes.collect();
     drop(tokio::time::timeout(PROBE_TIMEOUT, join_all(probes)).await);
 }

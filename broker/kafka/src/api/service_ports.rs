@@ -6,7 +6,6 @@
 use super::Services;
 use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_base::config::start::Config;
-use logd_cluster::BrokerQuery;
 use logd_proto::ErrorCode;
 use logd_proto::rpc::admin::{DescribeSecurityRequest, DescribeSecurityResponse};
 use std::time::Duration;
@@ -89,9 +88,9 @@ impl Services {
             here: true,
             ..Default::default()
         };
-        let query = BrokerQuery::admin(&self.cluster, REQUEST_TIMEOUT).calling_dead_brokers();
-        let responses =
-            query.others(move |mut client| async move { client.describe_security(request).await });
+        let cluster = &self.cluster;
+        let responses = cluster
+            .for_others(|node| cluster.query_even_if_dead(node, request.clone(), REQUEST_TIMEOUT));
         let reservations = responses
             .await
             .into_iter()

@@ -51,9 +51,7 @@ pub async fn acknowledge(
             selection: Some(selection.clone()),
             local: true,
         };
-        let responses = context
-            .query(PEER_TIMEOUT)
-            .others(|mut client| async move { client.acknowledge_losses(request).await });
+        let responses = context.cluster.query_others(request, PEER_TIMEOUT);
         for (node, response) in responses.await {
             match response {
                 Ok(response) => forgotten.extend(response.losses),

@@ -15,6 +15,7 @@ use logd_cluster::{LinkOptions, MirrorCommand, MirrorLink, QueryError};
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::mirror::mirror_server::Mirror;
 use logd_proto::rpc::mirror::{self as api, LinkSpec, SourceCluster};
+use logd_replication::peers::MirrorProbe;
 use logd_service::OperatorAuthorizer;
 use logd_service::OperatorPermission::{self, Alter, Describe};
 use refresh::StatusRefresh;
@@ -97,10 +98,8 @@ async fn selected_topics(
 
 /// Why other brokers do not reach the same source.
 async fn probe_peers(context: &MirrorContext, spec: &LinkSpec, cluster_id: &str) -> Vec<String> {
-    let request = spec.clone();
-    let responses = context
-        .query(PROBE_TIMEOUT)
-        .others(|mut client| async move { client.probe(request).await });
+    let request = MirrorProbe(spec.clone());
+    let responses = context.cluster.query_others(request, PROBE_TIMEOUT);
     let failures = responses
         .await
         .into_iter()

@@ -1,8 +1,9 @@
-//! Unary calls to a broker of which only the address is known: Identify, Join and Propose.
+//! Unary calls to a broker of which only the address is known. They serve the handshake, and a broker that is joining.
 
 use super::address_book::{ADDRESS_HEADER, REFERRALS_HEADER};
 use super::connector::Connector;
 use super::endpoint::RpcError;
+use super::requests::{EncodedRequest, PeerRequest};
 use super::transport::{PeerChannel, RpcFuture};
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::admin::Search;
@@ -130,8 +131,14 @@ impl PeerClient {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<ProposeResponse, RpcError>> {
         Box::pin(async move {
-            self.await_response(timeout, self.broker.propose(request))
-                .await
+            let EncodedRequest::Method(path, argument, decode) = request.encode() else {
+                unreachable!("a proposal is a gRPC call");
+            };
+            let call = self.broker.unary(path, argument);
+            decode(self.await_response(timeout, call).await?).ok_or_else(|| RpcError::Refused {
+                address: self.address.clone(),
+                why: "with a message that does not decode".into(),
+            })
         })
     }
 }

@@ -100,7 +100,7 @@ impl Connector {
         }
     }
 
-    /// A connection for other services than the brokers' own.
+    /// A connection for a joining broker's calls of the operator's service.
     ///
     /// # Errors
     /// If the connection fails, or the peer's certificate is not accepted.
@@ -109,7 +109,11 @@ impl Connector {
     }
 
     /// Why a call to `address` failed, if the cause is that the peer refuses this broker's certificate.
-    pub async fn certificate_refusal(&self, address: &str, status: &Status) -> Option<String> {
+    pub(super) async fn certificate_refusal(
+        &self,
+        address: &str,
+        status: &Status,
+    ) -> Option<String> {
         // Only a failure of the transport has a source.
         std::error::Error::source(status)?;
         self.refusal_alert(address)

@@ -14,7 +14,7 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 /// unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Heartbeats cover only one of a link's connections. HTTP/2 pings keep the other one open in firewalls, and end it if it
+/// Heartbeats cover only one of a link's connections. HTTP/2 pings keep the others open in firewalls, and end one that
 /// is cut. A ping may wait behind a socket buffer full of records.
 const PING_AFTER_SILENCE: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(8);
@@ -50,6 +50,7 @@ pub(super) fn endpoint(address: &str) -> Result<Endpoint, RpcError> {
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(PING_AFTER_SILENCE)
         .keep_alive_timeout(PING_TIMEOUT)
+        .keep_alive_while_idle(true)
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
@@ -58,6 +59,9 @@ pub(super) fn endpoint(address: &str) -> Result<Endpoint, RpcError> {
 /// A batch of the default maximum size arrives in one frame, and is not copied to be reassembled.
 const FRAME_BYTES_MAX: u32 = (1 << 20) + (16 << 10);
 
+/// More calls that are cancelled before a busy broker has accepted them end their connection, with all its other calls.
+const CANCELLED_CALLS_MAX: usize = 4_096;
+
 /// The settings of an accepted connection. tonic's own server takes no executor.
 pub(super) fn http2_server() -> http2::Builder<PeerExecutor> {
     let mut server = http2::Builder::new(PeerExecutor);
@@ -65,6 +69,7 @@ pub(super) fn http2_server() -> http2::Builder<PeerExecutor> {
         .timer(TokioTimer::new())
         // The console and `logctl` make any number of calls on one connection.
         .max_concurrent_streams(None)
+        .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX)
         .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);

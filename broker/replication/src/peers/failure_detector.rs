@@ -250,16 +250,16 @@ impl FailureDetector {
 
     /// Whether another peer reports that it reaches `disk`.
     pub fn is_reachable_indirectly(&self, disk: DiskId) -> bool {
-        self.peer_that_reaches(disk).is_some()
+        !self.peers_that_reach(disk).is_empty()
     }
 
-    /// A peer whose heartbeats arrive, and list `disk` as reachable.
-    pub fn peer_that_reaches(&self, disk: DiskId) -> Option<DiskId> {
+    /// The peers whose heartbeats arrive, and list `disk` as reachable.
+    pub fn peers_that_reach(&self, disk: DiskId) -> Vec<DiskId> {
         let peers = self.peers.read();
-        let mut others = peers.iter().filter(|(peer, _)| **peer != disk);
-        let found =
-            others.find(|(_, times)| is_recent(times.received) && times.reachable.contains(&disk));
-        found.map(|(peer, _)| *peer)
+        let found = peers.iter().filter(|(peer, times)| {
+            **peer != disk && is_recent(times.received) && times.reachable.contains(&disk)
+        });
+        found.map(|(peer, _)| *peer).collect()
     }
 
     /// Whether each side acknowledges the other's heartbeats, as far as the peer's last heartbeat to `own_disk` tells.
@@ -272,8 +272,8 @@ impl FailureDetector {
         })
     }
 
-    /// Records whether a peer's last heartbeat reported its shutdown.
-    pub(super) fn record_stopping(&self, disk: DiskId, stopping: bool) {
+    /// Records whether a peer has reported its shutdown, until its next heartbeat.
+    pub fn record_stopping(&self, disk: DiskId, stopping: bool) {
         self.peers.write().entry(disk).or_default().stopping = stopping;
     }
 

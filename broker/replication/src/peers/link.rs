@@ -2,7 +2,7 @@
 //!
 //! Requests are sent only while all streams are open; when one ends, every request in flight fails at once.
 //! Votes and heartbeats have a stream of their own. Large appends and snapshots have a TCP connection of their own, so
-//! that nothing else queues behind them in socket buffers. A peer is dead when its
+//! that nothing else queues behind them in socket buffers, and unary calls have a third. A peer is dead when its
 //! connection has ended and a new one fails, or after [`HEARTBEAT_TIMEOUT`] without a response. It is alive
 //! again once it has acknowledged a heartbeat.
 
@@ -16,24 +16,30 @@ use super::failure_detector::{
     PeerState,
 };
 use super::reachable::ReachableEncoder;
+use super::release_0_1_5;
 use super::request_table::{HEARTBEAT_ID, RequestTable, ResponseFuture};
 use super::server::{caller_headers, disk_of};
 use super::transport::{PeerChannel, ResponseStream};
 use super::{PeerAddress, PeerRequestHandler};
 use crate::raft::{CallError, DiskId, Lane};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use logd_base::backoff::Backoff;
 use logd_base::tasks::PanicRestart;
+use logd_base::watch;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::group_message::Kind;
-use logd_proto::rpc::peer::{Heartbeat, IdentifyRequest, IdentifyResponse, Ping};
+use logd_proto::rpc::peer::{Heartbeat, IdentifyRequest, IdentifyResponse, Identity, Ping};
 use parking_lot::RwLock;
+use std::error::Error;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
+use tonic::{Code, ConnectError, Status};
 use tracing::{debug, info, warn};
 
 /// The backoff between connection attempts: short at first, so that a restart is noticed, and
@@ -51,6 +57,8 @@ struct RequestStreams {
     urgent: Arc<RequestTable>,
     small: Arc<RequestTable>,
     bulk: Arc<RequestTable>,
+    unary: Arc<dyn PeerChannel>,
+    is_release_0_1_5: bool,
 }
 
 impl RequestStreams {
@@ -69,6 +77,10 @@ impl Drop for RequestStreams {
 pub(super) struct RequestSender {
     to: DiskId,
     streams: RwLock<Result<RequestStreams, String>>,
+    /// Ends the link's backoff.
+    dial_now: Notify,
+    /// Signals the end of each connection attempt, once `streams` has its result.
+    dialled: watch::Sender<()>,
 }
 
 /// The connection to one peer. Dropping it disconnects.
@@ -99,6 +111,8 @@ impl PeerLink {
         let sender = Arc::new(RequestSender {
             to,
             streams: RwLock::new(Err("not connected yet".to_owned())),
+            dial_now: Notify::new(),
+            dialled: watch::Sender::new(()),
         });
         detector.set_state(to, &PeerState::Unknown);
         let task = LinkTask {
@@ -120,7 +134,7 @@ impl PeerLink {
         &self.address
     }
 
-    pub fn sender(&self) -> &RequestSender {
+    pub fn sender(&self) -> &Arc<RequestSender> {
         &self.sender
     }
 }
@@ -134,17 +148,70 @@ impl RequestSender {
         timeout: Duration,
     ) -> Result<ResponseFuture, CallError> {
         let streams = self.streams.read();
-        let streams = streams.as_ref().map_err(|why| CallError::Unreachable {
-            to: self.to,
-            why: why.clone(),
-        })?;
+        let streams = streams.as_ref().map_err(|why| self.unreachable(why))?;
         let table = match lane.or_else(|| lane_of(&body)) {
             None => &streams.urgent,
             Some(Lane::Small) => &streams.small,
             Some(Lane::Bulk) => &streams.bulk,
         };
-        table.send(body, timeout)
+        match streams.is_release_0_1_5 {
+            true => table.send(release_0_1_5::translate_outgoing(body), timeout),
+            false => table.send(body, timeout),
+        }
     }
+
+    pub fn is_release_0_1_5(&self) -> bool {
+        let streams = self.streams.read();
+        streams.as_ref().is_ok_and(|s| s.is_release_0_1_5)
+    }
+
+    /// Calls a gRPC method. It fails as unreachable only if nothing was sent. The caller sets the deadline.
+    pub async fn call_unary(
+        &self,
+        path: &'static str,
+        argument: Bytes,
+    ) -> Result<Bytes, CallError> {
+        let channel = self.unary_channel().await?;
+        match channel.unary(path, argument).await {
+            Ok(response) => Ok(response.into_inner()),
+            // tonic replaces a connection that has ended.
+            Err(status) if is_connect_error(&status) => Err(self.unreachable(status.message())),
+            Err(status) => Err(CallError::Refused {
+                to: self.to,
+                why: match status.code() {
+                    Code::Unimplemented => "its build lacks this feature".into(),
+                    _ => status.message().to_owned(),
+                },
+            }),
+        }
+    }
+
+    /// A link that is down tries again at once, because a forced recovery must not miss a broker that has just returned.
+    async fn unary_channel(&self) -> Result<Arc<dyn PeerChannel>, CallError> {
+        let mut dialled = self.dialled.subscribe();
+        // The first attempt may have begun before this call.
+        let mut attempts = 0..2;
+        loop {
+            let error = match &*self.streams.read() {
+                Ok(streams) => return Ok(streams.unary.clone()),
+                Err(why) => self.unreachable(why),
+            };
+            attempts.next().ok_or(error)?;
+            self.dial_now.notify_one();
+            // This cannot fail, because `self` has the sender.
+            _ = dialled.changed().await;
+        }
+    }
+
+    fn unreachable(&self, why: &str) -> CallError {
+        let (to, why) = (self.to, why.to_owned());
+        CallError::Unreachable { to, why }
+    }
+}
+
+fn is_connect_error(status: &Status) -> bool {
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+    causes.any(|cause| cause.is::<ConnectError>())
 }
 
 /// `None` for the urgent stream.
@@ -225,7 +292,8 @@ impl LinkTask {
             self.disconnect(&why);
             let is_joining = matches!(error, RpcError::NoCluster { .. });
             self.set_state(&PeerState::Dead { why }, is_joining);
-            tokio::time::sleep(backoff.advance()).await;
+            self.sender.dialled.send_replace(());
+            _ = tokio::time::timeout(backoff.advance(), self.sender.dial_now.notified()).await;
         }
     }
 
@@ -253,17 +321,18 @@ impl LinkTask {
         self.address_book.set_verified(self.sender.to, verified);
         let (address, identified) = located?;
         let checked = self.check_compatible(identified);
-        let (start, features) = checked.map_err(|why| refused(&address, why))?;
-        let ((channel, encrypted), (bulk_channel, bulk_encrypted)) = tokio::try_join!(
-            self.connector.connect(&address),
-            self.connector.connect(&address)
-        )?;
-        let encrypted = encrypted && bulk_encrypted;
+        let peer = checked.map_err(|why| refused(&address, why))?;
+        let connect = || self.connector.connect(&address);
+        let (control, bulk, unary) = tokio::try_join!(connect(), connect(), connect())?;
+        let encrypted = control.1 && bulk.1 && unary.1;
+        let (channel, bulk_channel) = (control.0, bulk.0);
         let table = || RequestTable::new(self.sender.to);
         let streams = RequestStreams {
             urgent: table(),
             small: table(),
             bulk: table(),
+            unary: unary.0,
+            is_release_0_1_5: peer.protocol_version <= release_0_1_5::PROTOCOL_VERSION,
         };
         let opened = async {
             let (urgent, small, bulk) = tokio::try_join!(
@@ -289,8 +358,8 @@ impl LinkTask {
         Ok(PeerConnection {
             streams,
             responses,
-            start,
-            features,
+            start: peer.start,
+            features: peer.feature_version,
             encrypted,
         })
     }
@@ -351,9 +420,8 @@ impl LinkTask {
         Ok(response)
     }
 
-    /// Checks that the peer's build, metadata and disk are compatible with ours. Returns its start,
-    /// and the feature level that its build understands.
-    fn check_compatible(&self, response: IdentifyResponse) -> Result<(u64, u32), String> {
+    /// Checks that the peer's build, metadata and disk are compatible with ours.
+    fn check_compatible(&self, response: IdentifyResponse) -> Result<Identity, String> {
         let (us, them) = (self.handler.identity(), response.broker.unwrap_or_default());
         if let Err(error) = check_compatibility(&us, &them) {
             if let Incompatibility::OurMetadata { theirs, .. } = error {
@@ -365,7 +433,7 @@ impl LinkTask {
             return Err("its disk is an older copy of the one we know".into());
         }
         self.handler.on_known_start(response.known_start);
-        Ok((them.start, them.feature_version))
+        Ok(them)
     }
 
     async fn exchange(
@@ -392,6 +460,7 @@ impl LinkTask {
         let ours = self.handler.identity().start;
         let [urgent_table, small_table, bulk_table] = streams.tables();
         *self.sender.streams.write() = Ok(streams);
+        self.sender.dialled.send_replace(());
         let _timers: JoinSet<_> = [&urgent_table, &small_table, &bulk_table]
             .into_iter()
             .cloned()

@@ -25,7 +25,7 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 use tracing::debug;
 
-/// The most concurrent connections. Each other broker has two or three, and operators are few.
+/// The most concurrent connections. Each other broker has three and a few tunnels, and operators are few.
 const CONNECTIONS_MAX: usize = 2_048;
 
 /// The interval and the timeout of HTTP/2 keep-alive pings.

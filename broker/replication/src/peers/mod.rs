@@ -17,12 +17,15 @@ mod incoming;
 mod link;
 mod listener;
 mod reachable;
+mod release_0_1_5;
 mod request_table;
+mod requests;
 mod response_queue;
 mod server;
 mod transport;
 mod tunnel;
 mod tunnel_service;
+mod unary;
 
 pub use address_book::AddressBook;
 pub use call::PeerClient;
@@ -36,20 +39,22 @@ pub use failure_detector::{
 pub use incoming::{Caller, CallerCertificate};
 pub use listener::RpcListener;
 pub use request_table::RequestTable;
+pub use requests::{BackupUpload, EncodedRequest, MirrorProbe, PeerRequest};
 pub use server::{BrokerService, IncomingStream};
 pub use transport::{PeerChannel, PeerNetwork, ResponseStream, RpcFuture};
 pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
+pub use unary::call_unary;
 
 use crate::raft::{self, CallError, CreditFuture, DiskId, GroupRouter, Lane, Transport};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use link::PeerLink;
+use link::{PeerLink, RequestSender};
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::group_message::Kind;
 use logd_proto::rpc::peer::{
-    Acknowledged, CreditRequest, GroupMessage, IdentifyRequest, Identity, JoinRequest,
-    JoinResponse, Leaders, Orphans, Outlooks, ProposeRequest, ProposeResponse,
+    CreditRequest, Done, GroupMessage, IdentifyRequest, Identity, JoinRequest, JoinResponse,
+    ProposeRequest, ProposeResponse,
 };
 use parking_lot::RwLock;
 use request_table::ResponseFuture;
@@ -87,9 +92,6 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
         None
     }
 
-    /// Receives a gossip message from the authenticated disk `from`. It must not block.
-    fn gossip(&self, _from: DiskId, _message: Bytes) {}
-
     /// A peer reports the highest start counter that it has seen for our disk.
     fn on_known_start(&self, start: u64);
 
@@ -103,13 +105,25 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
         request: ProposeRequest,
         by: Option<Arc<[String]>>,
     ) -> BoxFuture<'static, ProposeResponse>;
-    fn on_claims(&self, leaders: Leaders);
-    fn pre_vote(&self, request: Orphans) -> Outlooks;
 
-    /// A peer reports the log positions that our disk had acknowledged in the groups that the peer leads.
-    fn on_acknowledged(&self, from: DiskId, positions: Acknowledged) -> BoxFuture<'static, ()>;
-    /// Handles any other request; `None` if it is unknown.
-    fn handle(&self, request: Body) -> Option<BoxFuture<'static, Body>>;
+    /// Handles a message from the authenticated disk `from`. It must not block.
+    fn handle(&self, from: DiskId, request: Body) -> PeerResponse;
+}
+
+/// The response to a peer's message.
+pub enum PeerResponse {
+    Ready(Body),
+    /// It runs as a task of its own, and to its end even if the connection is lost.
+    Pending(BoxFuture<'static, Body>),
+}
+
+impl PeerResponse {
+    /// For a request that has no response of its own, or that is not handled.
+    pub const DONE: Self = Self::Ready(Body::Done(Done {}));
+
+    pub fn pending(response: impl Future<Output = Body> + Send + 'static) -> Self {
+        Self::Pending(Box::pin(response))
+    }
 }
 
 /// Where a peer is.
@@ -183,7 +197,7 @@ impl Peers {
         &self.0.address_book
     }
 
-    /// The address for a single call to a peer, given the one in the metadata. `None` while the
+    /// The address at which a joining broker calls a peer, given the one in the metadata. `None` while the
     /// peer's link does not find it there: the address may belong to another broker by now.
     pub fn resolve(&self, disk: DiskId, registered: Option<PeerAddress>) -> Option<String> {
         self.0.address_book.verified(disk).or_else(|| {
@@ -221,6 +235,29 @@ impl Peers {
         })
     }
 
+    /// Checks that an encrypted link could reconnect. Its open connections hide an expired certificate, or a changed CA.
+    ///
+    /// # Errors
+    /// If a new connection fails.
+    pub async fn check_tls_handshake(
+        &self,
+        disk: DiskId,
+        timeout: Duration,
+    ) -> Result<(), RpcError> {
+        let is_encrypted = self
+            .0
+            .detector
+            .states()
+            .get(&disk)
+            .is_some_and(PeerState::is_encrypted);
+        let Some(address) = self.0.address_book.verified(disk).filter(|_| is_encrypted) else {
+            return Ok(());
+        };
+        let client = PeerClient::connect(&address, self.connector()).await?;
+        let request = IdentifyRequest { caller: None };
+        client.identify(request, timeout).await.map(drop)
+    }
+
     /// The connector, for reaching brokers that have no link.
     pub fn connector(&self) -> &Connector {
         &self.0.connector
@@ -230,17 +267,54 @@ impl Peers {
         &self.0.detector
     }
 
-    /// Sends a request that belongs to no Raft group.
+    /// Whether a connected peer runs release 0.1.5, which fetches no claims.
+    pub fn is_release_0_1_5(&self, disk: DiskId) -> bool {
+        self.sender(disk).is_ok_and(|link| link.is_release_0_1_5())
+    }
+
+    /// Sends a request that belongs to no Raft group, over the peer's link.
     ///
     /// # Errors
-    /// If the peer is unreachable, or does not respond in time.
-    pub async fn request(
+    /// If the peer is unreachable, does not respond in time, or does not handle the request.
+    pub async fn call<R: PeerRequest>(
         &self,
         to: DiskId,
-        body: Body,
+        request: R,
         timeout: Duration,
-    ) -> Result<Body, CallError> {
-        self.send(to, body, None, timeout)?.await
+    ) -> Result<R::Response, CallError> {
+        let response = match request.encode() {
+            EncodedRequest::Message(body, decode) => {
+                let response = self.send(to, body, None, timeout)?;
+                decode(response.await?)
+            }
+            EncodedRequest::Method(path, argument, decode) => {
+                decode(self.call_unary(to, path, argument, timeout).await?)
+            }
+        };
+        let why = "it is starting, or does not know the request";
+        response.ok_or_else(|| CallError::Refused {
+            to,
+            why: why.into(),
+        })
+    }
+
+    fn call_unary(
+        &self,
+        to: DiskId,
+        path: &'static str,
+        argument: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        Box::pin(async move {
+            let sender = self.sender(to)?;
+            let response = tokio::time::timeout(timeout, sender.call_unary(path, argument)).await;
+            response.unwrap_or(Err(CallError::TimedOut { to, timeout }))
+        })
+    }
+
+    fn sender(&self, to: DiskId) -> Result<Arc<RequestSender>, CallError> {
+        let links = self.0.links.read();
+        Ok(link_to(&links, to)?.sender().clone())
     }
 
     fn send(
@@ -250,13 +324,8 @@ impl Peers {
         lane: Option<Lane>,
         timeout: Duration,
     ) -> Result<ResponseFuture, CallError> {
-        match self.0.links.read().get(&to) {
-            Some(link) => link.sender().send(body, lane, timeout),
-            None => {
-                let why = "it is no broker of this cluster".into();
-                Err(CallError::Unreachable { to, why })
-            }
-        }
+        let links = self.0.links.read();
+        link_to(&links, to)?.sender().send(body, lane, timeout)
     }
 
     fn call_group(
@@ -284,6 +353,13 @@ impl Peers {
             }
         })
     }
+}
+
+fn link_to(links: &BTreeMap<DiskId, PeerLink>, to: DiskId) -> Result<&PeerLink, CallError> {
+    links.get(&to).ok_or_else(|| CallError::Unreachable {
+        to,
+        why: "it is no broker of this cluster".into(),
+    })
 }
 
 impl Transport for Peers {

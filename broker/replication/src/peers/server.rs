@@ -9,9 +9,10 @@ use super::compatibility::{Incompatibility, check_compatibility, lineage_of};
 use super::endpoint::MESSAGE_BYTES_MAX;
 use super::incoming::Caller;
 use super::reachable::ReachableDecoder;
+use super::release_0_1_5;
 use super::response_queue::{ResponseSender, response_queue};
 use super::transport::ResponseStream;
-use super::{PeerRequestHandler, PeerServerContext, disk_id};
+use super::{PeerRequestHandler, PeerResponse, PeerServerContext, disk_id};
 use crate::raft::DiskId;
 use futures_util::future::{BoxFuture, CatchUnwind};
 use futures_util::{FutureExt, StreamExt};
@@ -354,19 +355,7 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
     let (disk, context) = (stream.disk, &stream.context);
     let response = match request {
         Some(Body::Group(message)) => return deliver(context, message),
-        Some(Body::Leaders(leaders)) => {
-            context.handler.on_claims(leaders);
-            DONE
-        }
-        Some(Body::Orphans(request)) => Body::Outlooks(context.handler.pre_vote(request)),
-        Some(Body::Acknowledged(value)) => {
-            return spawned(context.handler.on_acknowledged(disk, value).map(|()| DONE));
-        }
-        // The heartbeat of release 0.1.5.
-        Some(Body::Ping(ping)) => {
-            on_heartbeat(stream, ping, false);
-            DONE
-        }
+        Some(Body::Ping(ping)) => return start(stream, Some(release_0_1_5::heartbeat_of(ping))),
         Some(Body::Heartbeat(heartbeat)) => {
             // Without its ping it says nothing about the sender's disk, which must not pass for healthy.
             if let Some(ping) = heartbeat.ping {
@@ -390,15 +379,11 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
                     .map(Body::CreditResponse),
             );
         }
-        Some(Body::Gossip(gossip)) => {
-            context.handler.gossip(disk, gossip.message);
-            DONE
-        }
-        Some(other) => match context.handler.handle(other) {
-            Some(handler) => return spawned(handler),
-            None => DONE,
+        Some(Body::EchoRequest(_)) | None => DONE,
+        Some(other) => match context.handler.handle(disk, other) {
+            PeerResponse::Ready(response) => response,
+            PeerResponse::Pending(response) => return spawned(response),
         },
-        None => DONE,
     };
     PendingResponse::ready(response)
 }

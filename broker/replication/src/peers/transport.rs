@@ -3,13 +3,13 @@
 use super::body::{RawBody, RequestBody, SendRawBody};
 use super::endpoint::{MESSAGE_BYTES_MAX, RpcError};
 use super::request_table::RequestTable;
+use super::unary::call_unary;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use logd_proto::rpc::admin::{DescribeSearchRequest, Search, admin_client::AdminClient};
 use logd_proto::rpc::peer::{Envelope, broker_client::BrokerClient};
-use logd_proto::rpc::peer::{
-    IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
-};
+use logd_proto::rpc::peer::{IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse};
 use std::fmt::Debug;
 use std::sync::Arc;
 use tonic::metadata::MetadataMap;
@@ -38,7 +38,8 @@ pub trait PeerChannel: Debug + Send + Sync {
 
     fn join(&self, request: Request<JoinRequest>) -> RpcFuture<'_, JoinResponse>;
 
-    fn propose(&self, request: ProposeRequest) -> RpcFuture<'_, ProposeResponse>;
+    /// Calls the gRPC method at `path`, with encoded messages.
+    fn unary(&self, path: &'static str, argument: Bytes) -> RpcFuture<'_, Bytes>;
 
     /// Opens a stream that carries the requests of `table`.
     fn exchange(
@@ -66,8 +67,8 @@ impl PeerChannel for Channel {
         Box::pin(async { client(self).join(request).await })
     }
 
-    fn propose(&self, request: ProposeRequest) -> RpcFuture<'_, ProposeResponse> {
-        Box::pin(async { client(self).propose(request).await })
+    fn unary(&self, path: &'static str, argument: Bytes) -> RpcFuture<'_, Bytes> {
+        Box::pin(call_unary(self.clone(), path, argument))
     }
 
     fn exchange(

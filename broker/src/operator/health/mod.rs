@@ -13,6 +13,7 @@ use logd_proto::health::replication_findings;
 use logd_proto::rpc::admin as api;
 use logd_service::ServiceHealth;
 use tokio::task::coop::consume_budget;
+use tokio::time::timeout;
 
 impl OperatorService {
     pub(super) async fn health_report(&self, ready: &Ready) -> api::HealthResponse {
@@ -42,7 +43,11 @@ async fn core_report(ready: &Ready) -> api::HealthResponse {
         .then(|| ready.list_failovers(api::ListFailoversRequest::default()));
     let copies = is_copying.then(|| ready.list_copies(api::ListCopiesRequest::default()));
     let (responses, failovers, copies, tasks, placement) = tokio::join!(
-        join_all(view.brokers.keys().map(|node| ready.query_broker(*node))),
+        join_all(
+            view.brokers
+                .keys()
+                .map(|node| describe_broker(ready, &view, *node))
+        ),
         OptionFuture::from(failovers),
         OptionFuture::from(copies),
         ready.list_blocked_tasks(api::ListBlockedTasksRequest::default()),
@@ -51,8 +56,27 @@ async fn core_report(ready: &Ready) -> api::HealthResponse {
     let responses = view.brokers.keys().copied().zip(responses);
     let brokers = add_brokers(ready, &mut health, responses);
     add_disks(ready, &view, &mut health, &brokers);
-    health.failovers = failovers.map_or(Vec::new(), |listed| listed.replicas);
-    let copies = copies.into_iter().flat_map(|listed| listed.copies);
+    let (failovers, copies) = (failovers.unwrap_or_default(), copies.unwrap_or_default());
+    let without_copies = copies.unreported_brokers.into_iter().map(|node_id| {
+        let reason = "it has not listed its copies".into();
+        api::UnreportedBroker { node_id, reason }
+    });
+    for broker in failovers
+        .unreported_brokers
+        .into_iter()
+        .chain(without_copies)
+    {
+        let mut named = health
+            .unreported_brokers
+            .iter()
+            .map(|b| &b.node_id)
+            .chain(&health.dead_brokers);
+        if !named.any(|node| *node == broker.node_id) {
+            health.unreported_brokers.push(broker);
+        }
+    }
+    health.failovers = failovers.replicas;
+    let copies = copies.copies.into_iter();
     // Dead brokers have a finding of their own.
     health.blocked_copies = Vec::from_iter(copies.filter(|copy| {
         copy.explanation().is_some() && !health.dead_brokers.contains(&copy.node_id)
@@ -63,6 +87,28 @@ async fn core_report(ready: &Ready) -> api::HealthResponse {
     findings.extend(maintenance::findings(&health, tasks));
     health.add_findings(findings);
     health
+}
+
+async fn describe_broker(
+    ready: &Ready,
+    view: &ClusterState,
+    node: i32,
+) -> Result<api::DescribeBrokerResponse, QueryError> {
+    let (cluster, disk) = (&ready.cluster, view.brokers[&node].replica);
+    let handshake = timeout(
+        QUERY_TIMEOUT,
+        cluster.peers.check_tls_handshake(disk, QUERY_TIMEOUT),
+    );
+    let (described, handshake) = tokio::join!(ready.query_broker(node), handshake);
+    let described = described?;
+    match handshake {
+        Ok(Ok(())) => Ok(described),
+        Ok(Err(error)) => Err(QueryError::Failed(format!(
+            "broker {} cannot open a new connection to it: {error}",
+            cluster.node_id()
+        ))),
+        Err(_) => Err(QueryError::TimedOut(QUERY_TIMEOUT)),
+    }
 }
 
 /// What this broker knows of the metadata quorum and the partitions without asking another.

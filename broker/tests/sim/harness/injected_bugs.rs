@@ -6,7 +6,8 @@ use logd::cluster::METADATA_TOPIC;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::group_message::Kind;
 use logd_proto::rpc::peer::{
-    AppendResponse, GroupMessage, LogId, Outlook, Outlooks, VoteResponse, append_response::Outcome,
+    AppendResponse, GroupMessage, LogId, PreVote, PreVoteResponse, VoteResponse,
+    append_response::Outcome,
 };
 use logd_storage::vfs::SimFs;
 
@@ -49,13 +50,13 @@ impl InjectedBug {
 
     /// Alters a request of a partition, or returns a forged answer to it.
     pub fn intercept(self, to: usize, body: &mut Body) -> Option<Body> {
-        if let (Body::Orphans(pre_vote), InjectedBug::VotesForAll) = (&*body, self) {
-            let granted = Outlook {
+        if let (Body::PreVoteRequest(pre_vote), InjectedBug::VotesForAll) = (&*body, self) {
+            let granted = PreVote {
                 last: Some(LogId::default()),
-                ..Outlook::default()
+                ..PreVote::default()
             };
-            let outlooks = vec![granted; pre_vote.groups.len()];
-            return Some(Body::Outlooks(Outlooks { outlooks }));
+            let votes = vec![granted; pre_vote.groups.len()];
+            return Some(Body::PreVoteResponse(PreVoteResponse { votes }));
         }
         let Body::Group(message) = body else {
             return None;

@@ -24,7 +24,7 @@ pub const RETRANSMISSION_MS: u64 = 200;
 type UnaryHandler = Box<dyn FnOnce(Arc<ProcessState>) -> BoxFuture<'static, Answer> + Send>;
 /// Dropping it leaves the caller to its own timeout.
 pub type OnAnswer = Box<dyn FnOnce(Result<Answer, NetError>) + Send>;
-/// Alters a request on its way to a broker.
+/// Alters a request or a response on its way to a broker.
 type Rewrite = Box<dyn Fn(usize, &mut Body)>;
 
 pub enum Message {
@@ -132,8 +132,10 @@ pub struct Net {
     pub cannot_call: [[bool; BROKERS_MAX]; BROKERS_MAX],
     /// The extra time that each broker's appends take. Heartbeats and votes are on time.
     pub append_delay_ms: [u64; BROKERS_MAX],
-    /// The broker whose metadata proposals take a minute to reach the controller.
-    pub delays_proposals_of: Option<usize>,
+    /// This broker's calls of this gRPC method take a minute to arrive.
+    pub delayed_calls: Option<(usize, &'static str)>,
+    /// How often brokers have tried to connect.
+    pub connections: u64,
     pub rewrite: Option<Rewrite>,
     pub calls: BTreeMap<u64, Call>,
     /// When the last append arrives, by sender, receiver, topic and partition.
@@ -152,7 +154,8 @@ impl Net {
             cut: Default::default(),
             cannot_call: Default::default(),
             append_delay_ms: Default::default(),
-            delays_proposals_of: None,
+            delayed_calls: None,
+            connections: 0,
             rewrite: None,
             calls: BTreeMap::new(),
             last_appends: BTreeMap::new(),
@@ -173,6 +176,7 @@ impl Net {
 
     pub fn request_delay(&mut self, now: u64, call: &Call, message: &Message) -> Option<u64> {
         let (from, to) = (call.from.broker, call.to.broker);
+        self.connections += u64::from(matches!(message, Message::Unary("connect", _)));
         if self.cut[from][to] || self.cannot_call[from][to] {
             return None;
         }
@@ -198,7 +202,11 @@ impl Net {
                 let last_append = self.last_appends.get(&group).copied().unwrap_or(0);
                 Some(delay.max(last_append.saturating_sub(now)))
             }
-            Message::Unary("propose", _) if self.delays_proposals_of == Some(from) => Some(60_000),
+            Message::Unary(path, _)
+                if self.delayed_calls == path.rsplit('/').next().map(|method| (from, method)) =>
+            {
+                Some(60_000)
+            }
             _ => Some(delay),
         }
     }

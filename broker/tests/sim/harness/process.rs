@@ -9,16 +9,19 @@ use futures_util::FutureExt;
 use logd::cluster::SyncLatencies;
 use logd::config::start::Config;
 use logd::node::{
-    BrokerEnvironment, JoiningBroker, Member, follow_early, open_partitions, spawn_storage_tasks,
+    BrokerEnvironment, JoiningBroker, Member, OperatorService, Vitals, follow_early,
+    open_operator_service, open_partitions, spawn_storage_tasks,
 };
 use logd::peers::BrokerService;
 use logd::tasks::TaskSupervisor;
-use logd_proto::rpc::admin::Search;
+use logd_proto::rpc::admin::{Search, admin_server::AdminServer};
+use logd_proto::rpc::peer::broker_server::BrokerServer;
 use logd_storage::{CapturedState, Disk, LogKey, StateSource};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, watch};
+use tonic::service::Routes;
 
 pub enum Inbound {
     Call {
@@ -48,6 +51,9 @@ pub struct Process {
 pub struct ProcessState {
     pub pid: u64,
     pub rpc: BrokerService,
+    /// The gRPC methods that peers call. They run without the request pool, which has threads.
+    pub routes: Routes,
+    pub operator: OperatorService,
     pub discovery: watch::Sender<Search>,
     pub sigterm: Notify,
     /// How long a stop waits for clients to disconnect, while the replicas still run.
@@ -74,8 +80,14 @@ impl Process {
             .expect("a runtime");
         let (disk, syncs) = (environment.disk.clone(), environment.syncs.clone());
         let joining = runtime.block_on(async { JoiningBroker::new(config, environment) });
+        let operator = OperatorService::default();
         let state = Arc::new(ProcessState {
             pid,
+            routes: Routes::new(BrokerServer::new(BrokerService::new(
+                joining.server.clone(),
+            )))
+            .add_service(AdminServer::new(operator.clone())),
+            operator,
             rpc: BrokerService::new(joining.server.clone()),
             discovery: watch::Sender::default(),
             sigterm: Notify::new(),
@@ -179,7 +191,10 @@ impl ProcessState {
         tasks.spawn_critical("dynamic-config", async move {
             match follow_early(&following, &publisher, &tls).await {}
         });
+        let vitals = Vitals(Arc::new(Default::default));
+        open_operator_service(&self.operator, member, vitals);
         open_partitions(member, &mut tasks).await;
+        self.operator.set_serving_clients();
         spawn_storage_tasks(member, &mut tasks);
         self.services
             .get_or_init(|| catalog.map(|catalog| Services::start(catalog, member)));

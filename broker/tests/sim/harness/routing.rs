@@ -61,7 +61,7 @@ impl World {
         );
     }
 
-    pub fn send_answer(&mut self, id: u64, answer: Answer) {
+    pub fn send_answer(&mut self, id: u64, mut answer: Answer) {
         let Some(call) = self.net.calls.get(&id) else {
             return;
         };
@@ -69,6 +69,9 @@ impl World {
             call.to.broker,
             self.net.cut[call.to.broker][call.from.broker],
         );
+        if let (Answer::Stream(Some(body)), Some(rewrite)) = (&mut answer, &self.net.rewrite) {
+            rewrite(call.from.broker, body);
+        }
         if let Answer::Stream(Some(body)) = &answer
             && !matches!(body, Body::Done(_))
         {

@@ -4,14 +4,15 @@
 use super::broker::broker_at;
 use super::net::{Answer, Message, NetError, Outbox, OutgoingMessage, Stream, Target};
 use super::process::ProcessState;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
-use logd::peers::{PeerChannel, PeerNetwork, RequestTable, ResponseStream, RpcError, RpcFuture};
+use logd::peers::{
+    PeerChannel, PeerNetwork, RequestTable, ResponseStream, RpcError, RpcFuture, call_unary,
+};
 use logd_proto::rpc::admin::Search;
 use logd_proto::rpc::peer::{Envelope, broker_server::Broker, envelope::Body};
-use logd_proto::rpc::peer::{
-    IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
-};
+use logd_proto::rpc::peer::{IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse};
 use parking_lot::Mutex;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
@@ -117,9 +118,9 @@ impl PeerChannel for SimChannel {
         Box::pin(async { call.await? })
     }
 
-    fn propose(&self, request: ProposeRequest) -> RpcFuture<'_, ProposeResponse> {
-        let call = self.call("propose", |peer| async move {
-            peer.rpc.propose(Request::new(request)).await
+    fn unary(&self, path: &'static str, argument: Bytes) -> RpcFuture<'_, Bytes> {
+        let call = self.call(path, move |peer| {
+            call_unary(peer.routes.clone(), path, argument)
         });
         Box::pin(async { call.await? })
     }

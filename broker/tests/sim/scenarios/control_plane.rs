@@ -59,6 +59,42 @@ fn a_join_survives_the_loss_of_the_controller() -> Result<(), String> {
     Ok(())
 }
 
+/// A better follower gets only a moment more than a ready one, so this needs the simulated clock.
+#[test]
+fn a_broker_that_stops_transfers_its_partitions_in_replica_order() -> Result<(), String> {
+    let mut world = empty_cluster()?;
+    let ([a, b, stopping], id) = (
+        [0, 1, 2].map(|broker| world.node_id(broker)),
+        Uuid::from_bytes([100; 16]),
+    );
+    let replicas = (0..4).flat_map(|_| [vec![stopping, a, b], vec![stopping, b, a]]);
+    world.propose(
+        0,
+        Command::CreateTopic(TopicRecord::new(id, "t".into(), replicas.collect())),
+    )?;
+    world.advance(3_000)?;
+    let table = world.brokers[0]
+        .member()
+        .expect("it runs")
+        .cluster
+        .leaders
+        .clone();
+    let leaders = || {
+        Vec::from_iter(
+            table
+                .of_topic(&id, 8)
+                .into_iter()
+                .flatten()
+                .map(|claim| claim.node),
+        )
+    };
+    assert_eq!(leaders(), [stopping; 8]);
+    world.inject(Fault::Stop { broker: 2 });
+    world.step_until("its exit", |world| world.brokers[2].process.is_none())?;
+    assert_eq!(leaders(), [a, b].repeat(4));
+    Ok(())
+}
+
 #[test]
 fn a_power_cut_brings_back_no_marker_file_of_a_deleted_topic() -> Result<(), String> {
     for seed in 1..=3 {

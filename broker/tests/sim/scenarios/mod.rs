@@ -10,9 +10,11 @@ mod liveness;
 mod maintenance;
 mod mirror;
 mod network_partitions;
+mod peer_calls;
 mod replication;
 pub mod share_groups;
 mod stale_disks;
+mod stale_leaders;
 mod stale_metadata;
 mod stale_replicas;
 #[cfg(feature = "tiered")]

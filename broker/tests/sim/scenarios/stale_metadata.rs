@@ -6,7 +6,7 @@ use crate::harness::seeds::each_seed;
 use crate::harness::world::World;
 use logd::cluster::Command;
 
-const LINKS: [(usize, usize); 6] = [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)];
+pub(super) const LINKS: [(usize, usize); 6] = [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
@@ -28,7 +28,7 @@ fn outcome(world: &World, broker: usize, index: u64) -> Outcome {
     }
 }
 
-fn cluster() -> Result<World, String> {
+pub(super) fn cluster() -> Result<World, String> {
     let mut world = World::new(1);
     world.is_unobserved = true;
     world.form_cluster()?;
@@ -55,14 +55,18 @@ fn change_metadata(world: &mut World) -> Result<Option<u64>, String> {
 }
 
 /// Bit `n` of `broken` says that the first broker of link `n` cannot call the second.
-fn run(broken: u64) -> Result<Vec<Outcome>, String> {
-    let mut world = cluster()?;
+pub(super) fn break_links(world: &mut World, broken: u64) {
     for (bit, (broker, peer)) in LINKS.into_iter().enumerate() {
         if broken >> bit & 1 == 1 {
             let peer = Some(peer);
             world.inject_for(Fault::CannotCall { broker, peer }, 0);
         }
     }
+}
+
+fn run(broken: u64) -> Result<Vec<Outcome>, String> {
+    let mut world = cluster()?;
+    break_links(&mut world, broken);
     world.advance(4_000)?;
     let Some(index) = change_metadata(&mut world)? else {
         return Ok(Vec::new());

@@ -3,7 +3,7 @@
 use crate::context::TieredContext;
 use logd_base::config::live::restricts_access;
 use logd_base::config::start::Acls;
-use logd_cluster::{BrokerQuery, ClusterState, QueryError};
+use logd_cluster::{ClusterState, QueryError};
 use logd_proto::rpc::admin as api;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -92,9 +92,7 @@ pub async fn broker_without_acls(
         here: true,
         ..Default::default()
     };
-    let query = BrokerQuery::admin(&context.cluster, REVIEW_TIMEOUT);
-    let responses =
-        query.others(move |mut client| async move { client.describe_security(request).await });
+    let responses = context.cluster.query_others(request, REVIEW_TIMEOUT);
     for (node, response) in responses.await {
         match response {
             _ if view.is_witness(node) => {}
@@ -130,9 +128,7 @@ async fn ask_brokers(
         here: true,
         added_settings: added.into_iter().collect(),
     };
-    let query = BrokerQuery::admin(cluster, REVIEW_TIMEOUT);
-    let responses =
-        query.others(move |mut client| async move { client.describe_security(request).await });
+    let responses = cluster.query_others(request, REVIEW_TIMEOUT);
     for (node, response) in responses.await {
         let enforcement = match response {
             Ok(mut response) => response.brokers.pop().and_then(|broker| broker.enforcement),

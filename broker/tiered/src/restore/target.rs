@@ -1,7 +1,7 @@
 //! Checks that a cluster restore finds a new cluster, with at most what `resources.file` and `resources.create_topics` have created.
 
 use super::source::cluster_topics;
-use crate::context::TieredContext;
+use crate::context::{PEER_TIMEOUT, TieredContext};
 use logd_base::access::Principal;
 use logd_base::config::start::Acls;
 use logd_cluster::{QueryError, ReplacedResources, TopicId};
@@ -36,11 +36,8 @@ pub async fn check_new_cluster(
         return Ok(None);
     }
     let mut led = led_partitions(context);
-    let responses = context.query().others(|mut client| async move {
-        client
-            .list_led_partitions(api::ListLedPartitionsRequest {})
-            .await
-    });
+    let request = api::ListLedPartitionsRequest {};
+    let responses = context.cluster.query_others(request, PEER_TIMEOUT);
     for (node, response) in responses.await {
         match response {
             Ok(response) => led.extend(response.partitions),

@@ -129,7 +129,7 @@ pub struct Envelope {
     pub id: u64,
     #[prost(
         oneof = "envelope::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 40, 30, 31, 45, 46, 32, 50, 51, 60, 61, 62, 63, 64"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 40, 30, 31, 45, 46, 32, 50, 51, 60, 61, 62, 63, 64, 65, 66, 67"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -148,9 +148,9 @@ pub mod envelope {
         #[prost(message, tag = "5")]
         Done(super::Done),
         #[prost(message, tag = "6")]
-        Orphans(super::Orphans),
+        PreVoteRequest(super::PreVoteRequest),
         #[prost(message, tag = "7")]
-        Outlooks(super::Outlooks),
+        PreVoteResponse(super::PreVoteResponse),
         #[prost(message, tag = "8")]
         Acknowledged(super::Acknowledged),
         #[prost(message, tag = "9")]
@@ -203,10 +203,19 @@ pub mod envelope {
         MetadataFetchRequest(super::MetadataFetchRequest),
         #[prost(message, tag = "64")]
         MetadataFetchResponse(super::MetadataFetchResponse),
+        #[prost(message, tag = "65")]
+        EchoRequest(super::EchoRequest),
+        #[prost(message, tag = "66")]
+        CommitIndexRequest(super::CommitIndexRequest),
+        #[prost(message, tag = "67")]
+        LeadershipLost(super::LeadershipLost),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
+/// Checks that the receiver responds. The response is `Done`, as it is for every unknown message.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EchoRequest {}
 /// A request for a service of the coordinator runtime, sent to the leader of the key's partition once the
 /// cluster has reached the service's feature level.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -450,11 +459,19 @@ pub struct HandOver {
     #[prost(uint64, tag = "3")]
     pub to: u64,
 }
-/// Asks what a broker has claimed to lead, if its link with the sender has failed. The response is Leaders.
+/// Asks for the claims of a broker, which need not be the receiver. The response is `Leaders`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimsRequest {
     #[prost(int32, tag = "1")]
     pub node_id: i32,
+    /// The broker's disk, and the version of its claims that the sender has. The receiver waits up to 2 s for a later
+    /// one. If it has no versions of that disk's claims, it sends all claims of the broker at once.
+    #[prost(uint64, tag = "2")]
+    pub disk: u64,
+    #[prost(uint64, tag = "3")]
+    pub start: u64,
+    #[prost(uint64, tag = "4")]
+    pub change: u64,
 }
 /// Asks about the receiver's replicas, for two-replica failover.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -714,10 +731,26 @@ pub struct Gossip {
     #[prost(bytes = "bytes", tag = "1")]
     pub message: ::prost::bytes::Bytes,
 }
-/// Groups that have no leader as far as the sender knows. It wants to find one for them. If it led one of them
-/// itself, it no longer does.
+/// Raft's pre-vote for groups in which the sender neither leads nor follows a live leader.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Orphans {
+pub struct PreVoteRequest {
+    #[prost(uint64, tag = "1")]
+    pub disk: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<GroupId>,
+}
+/// Asks the leader of these groups for a Raft heartbeat, which carries the commit index. The response is `Done`.
+/// From protocol version 3.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitIndexRequest {
+    #[prost(uint64, tag = "1")]
+    pub disk: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<GroupId>,
+}
+/// The sender has led these groups, and cannot open its replicas. The response is `Done`. From protocol version 3.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeadershipLost {
     #[prost(uint64, tag = "1")]
     pub disk: u64,
     #[prost(message, repeated, tag = "2")]
@@ -735,12 +768,12 @@ pub struct GroupId {
 }
 /// What the receiver knows of each of those groups, in the same order.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Outlooks {
+pub struct PreVoteResponse {
     #[prost(message, repeated, tag = "1")]
-    pub outlooks: ::prost::alloc::vec::Vec<Outlook>,
+    pub votes: ::prost::alloc::vec::Vec<PreVote>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Outlook {
+pub struct PreVote {
     /// It has a replica that votes, or would if the group were founded.
     #[prost(bool, tag = "1")]
     pub votes: bool,
@@ -771,11 +804,17 @@ pub struct AcknowledgedGroup {
     #[prost(uint64, tag = "2")]
     pub index: u64,
 }
-/// Who leads what: changes, or the sender's whole table.
+/// Claims of one broker. As a request, it announces the sender's own to a peer that does not fetch them.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Leaders {
     #[prost(message, repeated, tag = "1")]
     pub leaders: ::prost::alloc::vec::Vec<Leader>,
+    /// The version that these claims lead up to: the start of the broker's process, and the number of its last change.
+    /// Both are 0 if the sender has no versions.
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    #[prost(uint64, tag = "3")]
+    pub change: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leader {
@@ -803,6 +842,9 @@ pub struct Leader {
     /// How often the partition was recovered by force; it comes before the term.
     #[prost(uint32, tag = "9")]
     pub generation: u32,
+    /// The number of the change that has made this claim.
+    #[prost(uint64, tag = "10")]
+    pub change: u64,
 }
 /// What one member of a Raft group says to another.
 #[derive(Clone, PartialEq, ::prost::Message)]

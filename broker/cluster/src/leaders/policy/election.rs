@@ -39,7 +39,7 @@ pub struct PreVoteRound<'a> {
     pub electorate: Electorate,
     /// The assigned replicas, the preferred leader first.
     pub preference: &'a [DiskId],
-    pub responses: &'a [(DiskId, &'a rpc::Outlook)],
+    pub responses: &'a [(DiskId, &'a rpc::PreVote)],
     pub disk_is_stalled: &'a dyn Fn(DiskId) -> bool,
     /// Whether a broker, this one included, reports its shutdown in its heartbeats.
     pub is_stopping: &'a dyn Fn(DiskId) -> bool,
@@ -86,7 +86,7 @@ impl PreVoteRound<'_> {
     }
 }
 
-pub fn highest_term(own: &ElectionState, responses: &[(DiskId, &rpc::Outlook)]) -> u64 {
+pub fn highest_term(own: &ElectionState, responses: &[(DiskId, &rpc::PreVote)]) -> u64 {
     responses
         .iter()
         .map(|(_, r)| r.term)
@@ -96,8 +96,8 @@ pub fn highest_term(own: &ElectionState, responses: &[(DiskId, &rpc::Outlook)]) 
 /// Whether the sender of `response` would take part in an election. A broker answers with the default
 /// if its replica is not open or must not vote. The field `votes` cannot decide this: a learner
 /// that has not yet received its promotion also grants votes.
-fn grants_pre_vote(response: &rpc::Outlook) -> bool {
-    !response.led && *response != rpc::Outlook::default()
+fn grants_pre_vote(response: &rpc::PreVote) -> bool {
+    !response.led && *response != rpc::PreVote::default()
 }
 
 /// Whether another election began or ended between two observations of one replica.
@@ -352,14 +352,14 @@ mod tests {
 
     #[test]
     fn a_learner_grants_a_pre_vote_and_a_broker_without_the_replica_does_not() {
-        let absent = rpc::Outlook::default();
+        let absent = rpc::PreVote::default();
         assert!(!grants_pre_vote(&absent));
-        assert!(grants_pre_vote(&rpc::Outlook { term: 3, ..absent }));
-        assert!(grants_pre_vote(&rpc::Outlook {
+        assert!(grants_pre_vote(&rpc::PreVote { term: 3, ..absent }));
+        assert!(grants_pre_vote(&rpc::PreVote {
             last: Some(rpc::LogId::default()),
             ..absent
         }));
-        assert!(!grants_pre_vote(&rpc::Outlook {
+        assert!(!grants_pre_vote(&rpc::PreVote {
             led: true,
             ..absent
         }));
@@ -381,7 +381,7 @@ mod tests {
     /// The second in which the preferred disk 1 first campaigns, if disk 2 grants its pre-vote and disk 3 responds with `third`.
     fn first_campaign(
         electorate: Electorate,
-        third: rpc::Outlook,
+        third: rpc::PreVote,
         is_stalled: bool,
     ) -> Option<u64> {
         let own = ElectionState {
@@ -402,18 +402,18 @@ mod tests {
         (0..10).find(|second| timer.should_campaign(&round, began + Duration::from_secs(*second)))
     }
 
-    fn voter(index: u64) -> rpc::Outlook {
-        rpc::Outlook {
+    fn voter(index: u64) -> rpc::PreVote {
+        rpc::PreVote {
             votes: true,
             last: Some(rpc::LogId { term: 0, index }),
-            ..rpc::Outlook::default()
+            ..rpc::PreVote::default()
         }
     }
 
     #[test]
     fn a_leader_prevents_an_election_and_its_follower_only_withholds_a_vote() {
         let with = |third| first_campaign(Electorate::Voters(vec![[1, 2, 3].into()]), third, false);
-        let follower = rpc::Outlook {
+        let follower = rpc::PreVote {
             led: true,
             ..voter(5)
         };
@@ -421,7 +421,7 @@ mod tests {
         assert_eq!(with(voter(5)), Some(2), "the longer log goes first");
         assert_eq!(with(follower), Some(0));
         assert_eq!(
-            with(rpc::Outlook {
+            with(rpc::PreVote {
                 last: None,
                 ..follower
             }),
@@ -439,7 +439,7 @@ mod tests {
             first_campaign(Electorate::Bootstrap([1, 2, 3].into()), third, is_stalled)
         };
         assert_eq!(with(voter(0), false), Some(3));
-        assert_eq!(with(rpc::Outlook::default(), false), None);
-        assert_eq!(with(rpc::Outlook::default(), true), Some(3));
+        assert_eq!(with(rpc::PreVote::default(), false), None);
+        assert_eq!(with(rpc::PreVote::default(), true), Some(3));
     }
 }

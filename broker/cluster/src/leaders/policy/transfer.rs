@@ -148,46 +148,26 @@ pub struct StoppingReplica {
     pub can_elect: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ShutdownStep {
-    Transfer,
-    /// An election needs this broker's vote, or may make it the leader.
-    Wait,
-    Done,
-}
-
-pub fn shutdown_step(replica: StoppingReplica) -> ShutdownStep {
-    match replica {
-        StoppingReplica {
-            has_candidate: false,
-            ..
-        } => ShutdownStep::Done,
-        StoppingReplica {
-            is_in_transition: true,
-            ..
-        } => ShutdownStep::Wait,
-        StoppingReplica { leads: true, .. } => ShutdownStep::Transfer,
-        StoppingReplica {
-            lacks_successor: true,
-            can_elect: true,
-            ..
-        } => ShutdownStep::Wait,
-        _ => ShutdownStep::Done,
+impl StoppingReplica {
+    /// False while it has a leadership to give away, or an election needs its vote or may make it the leader.
+    pub fn is_done(&self) -> bool {
+        let is_needed = self.lacks_successor && self.can_elect;
+        !(self.has_candidate && (self.leads || self.is_in_transition || is_needed))
     }
 }
 
-/// The first of the `assigned` brokers, if it can lead now. `members` is called only for an eligible one.
+/// The first of the `assigned` brokers, if it can lead now.
 pub fn preferred_transferee(
     state: &ClusterState,
     assigned: &[i32],
-    members: impl FnOnce() -> Members,
+    members: &Members,
     is_eligible: impl Fn(DiskId) -> bool,
 ) -> Option<DiskId> {
     let preferred = *assigned.first()?;
     let disk = state.brokers.get(&preferred)?.replica;
-    let members = (state.accepts_replicas(preferred) && is_eligible(disk)).then(members)?;
-    (members.voters.contains(&disk) && !members.changing && members.is_caught_up(disk))
-        .then_some(disk)
+    let is_ready =
+        members.voters.contains(&disk) && !members.changing && members.is_caught_up(disk);
+    (is_eligible(disk) && state.accepts_replicas(preferred) && is_ready).then_some(disk)
 }
 
 /// If the broker `leader` is draining or leaving: the assigned voters that are active, alive and caught up.
@@ -317,9 +297,8 @@ mod tests {
             ..Members::default()
         };
         let drain = |state: &ClusterState| drain_candidates(state, 1, &disks, &members, |_| true);
-        let prefer = |state: &ClusterState, node| {
-            preferred_transferee(state, &[node], || members.clone(), |_| true)
-        };
+        let prefer =
+            |state: &ClusterState, node| preferred_transferee(state, &[node], &members, |_| true);
         assert_eq!((drain(&state), prefer(&state, 2)), (vec![], None));
         state.lifecycles.insert(1, LifecycleState::Draining);
         assert_eq!(

@@ -20,7 +20,7 @@ fn restarted_followers_replace_a_leader_that_is_stuck_in_its_start() {
     let (mut cluster, leader) = cluster_with_observer();
     let brokers = [0, 1, 2, 3].map(|n| (leader + n) % 4);
     let orders = cluster.create("orders", 1, &brokers[..3]);
-    cluster.world.net.delays_proposals_of = Some(leader);
+    cluster.world.net.delayed_calls = Some((leader, "Propose"));
     for broker in brokers {
         cluster.world.kill(broker);
     }
@@ -37,7 +37,7 @@ fn restarted_followers_replace_a_leader_that_is_stuck_in_its_start() {
 fn a_registration_is_repeated_when_its_controller_falls_silent() {
     let (mut cluster, starting) = cluster_with_observer();
     cluster.kill(starting);
-    cluster.world.net.delays_proposals_of = Some(starting);
+    cluster.world.net.delayed_calls = Some((starting, "Propose"));
     cluster.world.restart(starting).unwrap();
     cluster.advance(3_000);
     let controller = cluster.world.brokers.iter().position(|broker| {
@@ -50,6 +50,6 @@ fn a_registration_is_repeated_when_its_controller_falls_silent() {
         cluster.world.net.cut[controller][other] = true;
         cluster.world.net.cut[other][controller] = true;
     }
-    cluster.world.net.delays_proposals_of = None;
+    cluster.world.net.delayed_calls = None;
     cluster.wait("the start", 15_000, |c| c.broker(starting).is_ready());
 }
