@@ -87,7 +87,13 @@ pub fn decide(
     from: Option<i32>,
 ) -> Result<SurvivorChoice, RecoveryRefusal> {
     if let Some(leader) = reports.iter().find(|r| r.leads) {
-        return Err(RecoveryRefusal::HasLeader(leader.node));
+        return Err(match leader.damage.clone() {
+            Some(why) => RecoveryRefusal::Damaged {
+                node: leader.node,
+                why,
+            },
+            None => RecoveryRefusal::HasLeader(leader.node),
+        });
     }
     if !silent.is_empty() {
         return Err(RecoveryRefusal::Silent(silent.to_vec()));
@@ -222,6 +228,20 @@ mod tests {
         );
         let silent = decide(&[replica(1, (7, 90))], &[2], None);
         assert_eq!(silent, Err(RecoveryRefusal::Silent(vec![2])));
+    }
+
+    #[test]
+    fn a_corrupt_leader_is_not_reported_as_needing_no_recovery() {
+        let only = ReplicaReport {
+            leads: true,
+            damage: Some("a wrong checksum".into()),
+            ..replica(1, (7, 80))
+        };
+        let refusal = decide(&[only], &[], None).unwrap_err().to_string();
+        assert_eq!(
+            refusal,
+            "the replica on broker 1 is corrupt: a wrong checksum"
+        );
     }
 
     #[test]
