@@ -172,13 +172,21 @@ impl AdoptionReview {
                 "the registry would be at its limit, and accept no new schema",
             );
         }
-        if !state.is_read_only() {
+        let writable = if state.settings(None).mode().is_read_only() {
+            let subject = state.first_writable_subject();
+            subject.map(|subject| format!("subject '{subject:.200}' of the previous registry"))
+        } else {
+            Some("the previous registry".to_owned())
+        };
+        if let Some(writable) = writable {
             // The registry of another logd cluster does not write to this topic, and may be gone.
             let severity = state
                 .stored_counter()
                 .map_or(Severity::NeedsForce, |_| Severity::Warning);
-            let why = "the previous registry is not in the mode READONLY: schemas that it has not yet written to this topic are lost";
-            findings.add("writable", severity, why);
+            let why = format!(
+                "{writable} is not in the mode READONLY: schemas that it has not yet written to this topic are lost"
+            );
+            findings.add("writable", severity, &why);
         }
         for version in state.all(Some(IndexKey::Adopted(()))) {
             self.check_version(version, findings);
@@ -313,6 +321,24 @@ mod tests {
                 .map(|finding| finding["kind"].clone())
                 .collect(),
         )
+    }
+
+    #[test]
+    fn a_subject_that_overrides_the_read_only_mode_is_named() {
+        let mut review = AdoptionReview::default();
+        add(&mut review, "a", &json!({"id": 1, "schema": "\"int\""}));
+        let mut set_mode = |subject: Option<&str>, mode: &str| {
+            let key = RecordKey::Mode(subject.map(str::to_owned)).encode();
+            let value = json!({"mode": mode}).to_string();
+            let added = review.add_record(Some(&key), Some(value.as_bytes()));
+            added.unwrap();
+            let mut findings = Findings::default();
+            review.find(&mut findings);
+            json!(findings.listed).to_string()
+        };
+        assert!(set_mode(Some("orders"), "READWRITE").contains("\"the previous registry is not"));
+        assert!(set_mode(None, "READONLY").contains("subject 'orders' of the previous registry"));
+        assert_eq!(set_mode(Some("orders"), "READONLY"), "[]");
     }
 
     #[test]

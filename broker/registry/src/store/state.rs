@@ -253,14 +253,12 @@ impl RegistryState {
         self.settings.len()
     }
 
-    /// Whether no subject accepts new schemas.
-    pub fn is_read_only(&self) -> bool {
-        let global = self.own_settings(None);
-        global.mode().is_read_only()
-            && self
-                .settings
-                .values()
-                .all(|own| own.over(global).mode().is_read_only())
+    /// The first subject that has settings of its own, and accepts new schemas.
+    pub fn first_writable_subject(&self) -> Option<&str> {
+        let subjects = self.settings.keys().filter_map(Option::as_deref);
+        subjects
+            .filter(|subject| !self.settings(Some(subject)).mode().is_read_only())
+            .min()
     }
 
     /// `None` unless logd has written to the log.
