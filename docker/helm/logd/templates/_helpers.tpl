@@ -115,7 +115,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
   {{- fail "hooks.user and hooks.passwordSecretName require each other" -}}
 {{- end -}}
 {{- if and $values.declaredResources.applyOnUpgrade (not (and $values.declaredResources.file (include "logd.hasHooks" .))) -}}
-  {{- fail "declaredResources.applyOnUpgrade requires declaredResources.file, hooks.enabled and an image of 0.1.5 or later" -}}
+  {{- fail "declaredResources.applyOnUpgrade requires declaredResources.file and hooks.enabled" -}}
 {{- end -}}
 {{- if and $values.declaredResources.prune (not $values.declaredResources.applyOnUpgrade) -}}
   {{- fail "declaredResources.prune requires declaredResources.applyOnUpgrade" -}}
