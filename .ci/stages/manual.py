@@ -110,7 +110,8 @@ def main() -> None:
     (options.scratch / "hosts").write_text(HOSTS)
     report = Report()
     with report.test("manual/inline commands"):
-        manual_inline.check([*DOCS.rglob("*.md"), driver.ROOT / "README.md", *driver.ROOT.glob("[a-z]*/README.md")], programs)
+        readmes = [*driver.ROOT.glob("[a-z]*/README.md"), *driver.ROOT.glob("benches/*/README.md")]
+        manual_inline.check([*DOCS.rglob("*.md"), driver.ROOT / "README.md", *readmes], programs)
     selected, exempt = [], []
     for name, commands in pages.items():
         selected += [(name, command.block) for command in commands if not command.exemption]

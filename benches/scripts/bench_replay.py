@@ -3,10 +3,13 @@
 Not a CI stage: benches/RESULTS.md has the result.
 """
 
+import shutil
+import statistics
 import struct
 import time
 
-from harness import broker as brokers
+from harness import driver
+from harness.broker import Logd
 from harness.report import until
 from harness.wire import Connection, array, string
 
@@ -34,8 +37,9 @@ def is_loaded(connection: Connection) -> bool:
 
 
 def main() -> None:
-    broker = brokers.make(brokers.arguments(__doc__))
-    broker.settings |= {"LOGD_TOPICS__OFFSETS_PARTITIONS": "1"}
+    options = driver.parse(driver.parser(__doc__))
+    broker = Logd(options.logd, options.scratch, {"LOGD_TOPICS__OFFSETS_PARTITIONS": "1"})
+    seconds, memory = [], []
     broker.start()
     try:
         with Connection(broker.port, timeout=120) as connection:
@@ -51,9 +55,13 @@ def main() -> None:
                 while not is_loaded(connection):
                     assert time.monotonic() < started + 120, "the offsets were not loaded"
                     time.sleep(0.01)
-            print(f"start to first offset fetch: {time.monotonic() - started:.2f} s, {broker.memory_mb():.0f} MB")
+            seconds.append(time.monotonic() - started)
+            memory.append(broker.memory_mb() * 2**20 / 1e6)
     finally:
         broker.stop()
+    print(f"start to first offset fetch: {statistics.median(seconds):.2f} ({min(seconds):.2f} to {max(seconds):.2f}) s")
+    print(f"anonymous memory: {statistics.median(memory):.0f} MB")
+    shutil.rmtree(options.scratch)
 
 
 if __name__ == "__main__":

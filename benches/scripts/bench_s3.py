@@ -1,4 +1,4 @@
-"""Measures logd's S3 port beside SeaweedFS, and prints a Markdown table. README.md has the method.
+"""Measures logd's S3 port beside SeaweedFS, and prints a Markdown table. .ci/s3/README.md has the method.
 
 Each section starts each system anew, on loopback, with its data in the scratch directory.
 """

@@ -4,7 +4,7 @@ partitions  Three brokers, three replicas: creation, one more topic, a busy part
 isr         The same cluster: the time until a follower that lags, on a live broker, leaves the ISR.
 data        One broker: a restart after SIGKILL, and anonymous memory.
 
-Not a CI stage. Exits with 1 if a ratio exceeds its limit, or an acknowledged record is missing.
+Not a CI stage. Exits with 1 if an acknowledged record is missing, and with 3 if a ratio exceeds its limit.
 """
 
 import argparse
@@ -417,7 +417,7 @@ def main() -> None:
         results.append(compare(unit, sizes, sections[name], options))
     # After a failure, the brokers' logs stay.
     shutil.rmtree(options.scratch)
-    sys.exit(0 if all(results) else 1)
+    sys.exit(0 if all(results) else 3)
 
 
 if __name__ == "__main__":

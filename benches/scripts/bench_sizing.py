@@ -128,9 +128,9 @@ def produce(producer: Producer, workload: Workload, seconds: float) -> int:
     return batches
 
 
-def compare(name: str, unit: str, predicted: float, measured: float) -> bool:
+def compare(load: str, quantity: str, predicted: float, measured: float) -> bool:
     holds = predicted / 2 <= measured <= predicted * 2
-    print(f"  {name:34} {predicted:10.2f} {measured:10.2f} {unit:6} {measured / predicted:5.2f} {'' if holds else 'OFF'}", flush=True)
+    print(f"| {load} | {quantity} | {predicted:.2f} | {measured:.2f} | {measured / predicted:.2f}{'' if holds else ', off'} |", flush=True)
     return holds
 
 
@@ -148,10 +148,10 @@ def check_load(cluster: Cluster, workload: Workload) -> Iterator[bool]:
         batches = produce(producer, workload, SECONDS)
         seconds, cpu, network = time.monotonic() - start, cpu_seconds(processes) - cpu, network_bytes() - network
     rate = batches * workload.batch_records * RECORD_BYTES / seconds
-    print(f"{workload.name}, {rate / MB:.1f} MB/s")
-    yield compare("CPU, all brokers", "cores", predicted_cores(rate, batches / seconds, workload.groups, cluster.secure), cpu / seconds)
-    yield compare("memory per broker", "MB", predicted_memory_bytes(0, workload.partitions, rate) / MB, cluster.memory_bytes() / MB)
-    yield compare("received by brokers and consumers", "MB/s", rate * (REPLICAS + workload.groups) / MB, network / seconds / MB)
+    load = f"{rate / MB:.2g} MB/s in {workload.name}"
+    yield compare(load, "CPU of all brokers, cores", predicted_cores(rate, batches / seconds, workload.groups, cluster.secure), cpu / seconds)
+    yield compare(load, "memory per broker, MB", predicted_memory_bytes(0, workload.partitions, rate) / MB, cluster.memory_bytes() / MB)
+    yield compare(load, "received by brokers and consumers, MB/s", rate * (REPLICAS + workload.groups) / MB, network / seconds / MB)
 
 
 def check_all(logctl: Path, scratch: Path) -> Iterator[bool]:
@@ -160,11 +160,10 @@ def check_all(logctl: Path, scratch: Path) -> Iterator[bool]:
             yield from check_load(cluster, workload)
         cluster.run("dev", "down")
         rate = sum(load.records_per_second * (RECORD_BYTES + INDEX_BYTES_PER_BATCH / load.batch_records) for load in WORKLOADS)
-        print("All of the above")
-        yield compare("segments per broker", "MB", rate * (WARMUP_SECONDS + SECONDS) / MB, cluster.segment_bytes() / MB)
+        yield compare("All of the above", "segments per broker, MB", rate * (WARMUP_SECONDS + SECONDS) / MB, cluster.segment_bytes() / MB)
     with three_brokers(logctl, scratch / "wide", WIDE.partitions) as cluster:
-        print(f"Idle, {WIDE.partitions} partitions")
-        yield compare("memory per broker", "MB", predicted_memory_bytes(WIDE.partitions, 0, 0) / MB, cluster.memory_bytes() / MB)
+        predicted = predicted_memory_bytes(WIDE.partitions, 0, 0)
+        yield compare(f"Idle, {WIDE.partitions} partitions", "memory per broker, MB", predicted / MB, cluster.memory_bytes() / MB)
         yield from check_load(cluster, WIDE)
     with three_brokers(logctl, scratch / "secure", PARTITIONS, secure=True) as cluster:
         yield from check_load(cluster, WITH_TLS)
@@ -173,7 +172,7 @@ def check_all(logctl: Path, scratch: Path) -> Iterator[bool]:
 def main() -> None:
     options = driver.parse(driver.parser(__doc__))
     enter_private_network()
-    print(f"{'':36} {'predicted':>10} {'measured':>10} {'':6} ratio")
+    print("| Load | Quantity | Predicted | Measured | Ratio |\n|---|---|---|---|---|")
     try:
         results = list(check_all(options.logctl, options.scratch))
     finally:

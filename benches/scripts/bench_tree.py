@@ -1,6 +1,6 @@
 """Measures logd's ZooKeeper port beside Apache ZooKeeper, and prints a Markdown table.
 
-Each system runs in turn as three servers on loopback, with its data in the same directory. benches/README.md has the method.
+Each system runs in turn as three servers on loopback, with its data in the same directory. README.md has the method.
 """
 
 import argparse
