@@ -41,12 +41,19 @@ pub async fn publish(intent: StopIntent, reason: &str) -> Result<StopIntent, Str
     StopIntent::parse(text.trim()).ok_or_else(|| text.trim().to_owned())
 }
 
-pub async fn fetch_peer(broker: &api::Broker) -> Peer {
-    let host = broker
-        .rpc_address
-        .rsplit_once(':')
-        .map_or("", |(host, _)| host);
-    let address = format!("{host}:{PORT}");
+/// A stable address, `POD.NAMESPACE.svc`, does not forward the admin port, so the headless `service` is used instead.
+fn admin_address(rpc_address: &str, service: &str) -> String {
+    let host = rpc_address.rsplit_once(':').map_or("", |(host, _)| host);
+    match (host.split_once('.'), service.split_once('.')) {
+        (Some((pod, domain)), Some((_, namespace))) if domain == namespace => {
+            format!("{pod}.{service}:{PORT}")
+        }
+        _ => format!("{host}:{PORT}"),
+    }
+}
+
+pub async fn fetch_peer(broker: &api::Broker, service: &str) -> Peer {
+    let address = admin_address(&broker.rpc_address, service);
     let (ready, published) = tokio::join!(
         probe(&address, "/readyz?in_sync", TIMEOUT),
         probe(&address, "/stopz", TIMEOUT)
@@ -61,5 +68,19 @@ pub async fn fetch_peer(broker: &api::Broker) -> Peer {
             _ => None,
         },
         is_ready: ready.is_ok_and(|(_, line)| line == "ready"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_with_a_stable_address_is_asked_through_the_headless_service() {
+        let address = |rpc_address| admin_address(rpc_address, "logd-brokers.shop.svc");
+        let headless = "logd-1.logd-brokers.shop.svc:9644";
+        assert_eq!(address("logd-1.shop.svc:9645"), headless);
+        assert_eq!(address("logd-1.logd-brokers.shop.svc:9645"), headless);
+        assert_eq!(address("witness.test:9645"), "witness.test:9644");
     }
 }

@@ -52,6 +52,7 @@ pub async fn run(options: &Options, tls: Option<Tls>) {
     let address = format!("{}.{}:{RPC_PORT}", options.pod, options.service);
     let mut stop = PreStopHook {
         operator: OperatorClient::with_addresses(vec![address], REQUEST_TIMEOUT, tls),
+        service: options.service.clone(),
         started: Instant::now(),
         intent: StopIntent::Asked,
         node_id: 0,
@@ -80,6 +81,7 @@ pub async fn force() -> Result<(), Failure> {
 
 struct PreStopHook {
     operator: OperatorClient,
+    service: String,
     started: Instant,
     /// What this pod publishes while it waits.
     intent: StopIntent,
@@ -155,7 +157,7 @@ impl PreStopHook {
             .brokers
             .iter()
             .filter(|broker| broker.node_id != self.node_id);
-        join_all(others.map(admin_port::fetch_peer)).await
+        join_all(others.map(|broker| admin_port::fetch_peer(broker, &self.service))).await
     }
 
     async fn check(&mut self, peers: &[Peer]) -> Result<(), String> {
