@@ -41,6 +41,8 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"--scratch: {options.scratch} is not a directory")
     if options.scale <= 0 or (options.write and options.scale != 1):
         parser.error("--scale must be positive, and must be 1 with --write")
+    if options.write and (unmarked := sorted({"setup", *TABLES} - set(page.table_names(PAGE.read_text())))):
+        parser.error(f"--write: {PAGE} needs a line `<!-- table NAME -->` before each of these tables: {', '.join(unmarked)}")
     return options
 
 
