@@ -34,12 +34,13 @@ class Expectation:
     outcome: str
     category: str = ""
     reason: str = ""
-    message: str = ""  # a part of the failure's text
+    messages: tuple[str, ...] = ()  # if there are any, the failure's text contains one of them
 
     def allows(self, result: Result) -> bool:
+        text_fits = not self.messages or any(message in result.detail for message in self.messages)
         if self.outcome == UNSTABLE:
-            return result.outcome == PASSED or (result.outcome == FAILED and self.message in result.detail)
-        return result.outcome == self.outcome and self.message in result.detail
+            return result.outcome == PASSED or (result.outcome == FAILED and text_fits)
+        return result.outcome == self.outcome and text_fits
 
 
 def read_expectations(tests: list[str]) -> dict[str, Expectation]:
@@ -52,8 +53,8 @@ def read_expectations(tests: list[str]) -> dict[str, Expectation]:
                 pass
             case ["tests", count]:
                 total = int(count)
-            case [outcome, category, reason, *message] if outcome in (FAILED, SKIPPED, UNSTABLE, EXCLUDED) and category and reason:
-                current = Expectation(outcome, category, reason, "|".join(message))
+            case [outcome, category, reason, *messages] if outcome in (FAILED, SKIPPED, UNSTABLE, EXCLUDED) and category and reason:
+                current = Expectation(outcome, category, reason, tuple(messages))
             case [names] if current and line.startswith(" "):
                 class_name, *methods = names.split()
                 for method in methods or ["*"]:
@@ -149,7 +150,7 @@ class Run:
                 results |= found
         for test, result in sorted(results.items()):
             if not (expected := self.expected[test]).allows(result):
-                self.problems.append(f"{test}: {result.outcome}, expected {expected.outcome} {expected.message}: {result.detail[:1000]}")
+                self.problems.append(f"{test}: {result.outcome}, expected {expected.outcome} {' or '.join(expected.messages)}: {result.detail[:1000]}")
         return results
 
 
