@@ -23,7 +23,6 @@ TESTS_PER_JVM = 60
 JVM_OPTIONS = [
     "-Xmx1g", "-Xms256m",
     # The replaced classes lack most members of their originals, which the verifier would refuse.
-    "-Djdk.attach.allowAttachSelf=true",  # for Mockito
     "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote",
     *(f"-Dkeystore.pkcs12.{part}IterationCount=1" for part in ("certPbe", "keyPbe", "mac")),
 ]
@@ -92,7 +91,9 @@ def build(use_kafka: bool) -> tuple[list[str], list[str]]:
     classes = installed / f"classes-{driver.key_of(sources)}"
     jars, patched = f"{installed}/jars/*", classes / "patched"
     class_path = f"{patched}:{HERE / 'resources'}:" + (f"{jars}:{classes}" if use_kafka else f"{classes}:{jars}")
-    command = [*java.JAVA, *JVM_OPTIONS, f"-Dkeys={installed / 'keys'}", "-cp", class_path]
+    # Without its agent, Mockito attaches through /tmp/.java_pidN. The JVMs in their namespaces have the same N, so it can reach another one.
+    (mockito,) = installed.glob("jars/mockito-core-*.jar")
+    command = [*java.JAVA, *JVM_OPTIONS, f"-javaagent:{mockito}", f"-Dkeys={installed / 'keys'}", "-cp", class_path]
     test_jars = sorted(installed.glob("jars/*-test.jar"))
     listing = installed / f"tests-{driver.key_of([HERE / 'java' / 'FindTests.java'])}.txt"
     javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none", "-nowarn", "-cp", jars, "-d", str(classes)]
