@@ -90,7 +90,9 @@ class Soak:
         for broker in self.brokers:
             metrics = measure.scrape(broker)
             sample = measure.process_use(broker) | measure.disk_use(broker.data)
-            sample["metric series"] = sum(not is_recent(series, cycle) for series in metrics)
+            ranked = {series for series in metrics if series.startswith(measure.RANKED_METRICS)}
+            sample["ranked series"] = len(ranked)
+            sample["metric series"] = sum(not is_recent(series, cycle) for series in metrics.keys() - ranked)
             if "logd_runtime_tasks" in metrics:  # without it, the verdict fails for lack of samples
                 sample["tasks"] = metrics["logd_runtime_tasks"]
             self.record(cycle, broker, sample)

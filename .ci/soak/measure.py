@@ -26,9 +26,12 @@ PROCESS = {
 STORED = {"disk KiB": Tolerance(256), "files": Tolerance(24)}
 # A restart is judged by its work, because its elapsed time depends on the machine's load.
 RESTART = {"restart CPU ms": Tolerance(100, 0.25), "restart reads KiB": Tolerance(128), "restart page faults": Tolerance(500, 0.2)}
+# The 100 busiest clients have seven series each, and the 100 groups that rebalance most have one. So does `_other` of each kind.
+# Newer names take these series over every five minutes, so their number is held to its limit, and has no level.
+RANKED_METRICS, RANKED_SERIES_MAX = ("logd_kafka_client_", "logd_group_rebalances_by_group_total"), (100 + 1) * (7 + 1)
 # The WAL's size follows the disk's speed. The metadata log is deleted in segments of 128 MiB, and a run does not fill one.
 # Maps would also level off with every segment mapped; the documented bound is three for each segment that may be open.
-CEILINGS = {"WAL KiB": WAL_BUDGET_KIB, "metadata log KiB": 256 << 10, "mapped files": 3 * OPEN_FILES // 4}
+CEILINGS = {"WAL KiB": WAL_BUDGET_KIB, "metadata log KiB": 256 << 10, "mapped files": 3 * OPEN_FILES // 4, "ranked series": RANKED_SERIES_MAX}
 
 
 def scrape(broker: LimitedBroker) -> dict[str, float]:
