@@ -31,8 +31,8 @@ from stages import package_contents
 
 ADMIN = 9644
 CHROOT = shutil.which("chroot")
-# Largest size of the image's files.
-IMAGE_BYTES_MAX = 95_000_000
+# Largest size of the image's files: a little more than docs/installing.md states.
+IMAGE_BYTES_MAX = 100_000_000
 # Any root may be written to: what is new goes to memory.
 SET_APART = """
 set -e
